@@ -12,7 +12,8 @@ pub enum Failure {
     Unconfirmed(String),
     /// The text says what to do.
     Failed(String),
-    /// The Admin API has answered with an error. Decide on the other fields; the message is for people.
+    /// The Admin API has answered with an error. Decide on the other fields; the message is for
+    /// people.
     Api {
         status: u16,
         code: ErrorCode,

@@ -1,4 +1,5 @@
-//! The short help, with only the commands of an ordinary operator. `help all`, manual pages and completions have the rest.
+//! The short help, with only the commands of an ordinary operator. `help all`, manual pages and
+//! completions have the rest.
 
 /// Names and summaries.
 type Commands = &'static [(&'static str, &'static str)];

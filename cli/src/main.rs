@@ -1,4 +1,5 @@
-//! `mews`: the command line of Mews, with commands for operators, a load generator and a test of S3 endpoints.
+//! `mews`: the command line of Mews, with commands for operators, a load generator and a test of S3
+//! endpoints.
 #![deny(
     clippy::print_stdout,
     clippy::print_stderr,

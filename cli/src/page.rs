@@ -34,7 +34,8 @@ impl Screen {
     }
 }
 
-/// The output of a command for people. It escapes control characters, and line breaks within a line or a cell.
+/// The output of a command for people. It escapes control characters, and line breaks within a line
+/// or a cell.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page(Vec<PagePart>);
 
@@ -54,7 +55,8 @@ impl Page {
         Self::default()
     }
 
-    /// Appends lines, the last of which must end with a newline. Texts of users belong into [`Page::line`].
+    /// Appends lines, the last of which must end with a newline. Texts of users belong into
+    /// [`Page::line`].
     pub fn text(mut self, text: impl Into<String>) -> Self {
         let text = text.into();
         if !text.is_empty() {
@@ -149,8 +151,9 @@ fn escape_cells(rows: &[Vec<String>]) -> Vec<Vec<String>> {
     rows.iter().map(|row| row.iter().map(|cell| escape(cell)).collect()).collect()
 }
 
-/// Columns are as wide as their widest cell. They are narrower if the screen requires it, and each row becomes a
-/// paragraph if that would make them unreadable. The first column is never shortened, because people copy it.
+/// Columns are as wide as their widest cell. They are narrower if the screen requires it, and each
+/// row becomes a paragraph if that would make them unreadable. The first column is never shortened,
+/// because people copy it.
 fn format_table(rows: &[Vec<String>], screen: Screen) -> String {
     let natural = column_widths(rows);
     let fitting = match screen.width {

@@ -1,4 +1,5 @@
-//! Mews accepts each size, rate, duration and time that it prints. A new printer belongs into these lists.
+//! Mews accepts each size, rate, duration and time that it prints. A new printer belongs into these
+//! lists.
 //!
 //! `testdata/clients/console_client.mjs` tests the console's own printers and its parser.
 

@@ -1,5 +1,5 @@
-//! The only place where `mews` prints. Names, keys and metadata come from users, and a terminal obeys the control characters
-//! in them.
+//! The only place where `mews` prints. Names, keys and metadata come from users, and a terminal
+//! obeys the control characters in them.
 
 use std::{
     cell::Cell,
@@ -27,7 +27,8 @@ pub fn escape_lines(text: &str) -> String {
     })
 }
 
-/// Escapes a formatted document without a change of its meaning. JSON itself only escapes the controls of ASCII.
+/// Escapes a formatted document without a change of its meaning. JSON itself only escapes the
+/// controls of ASCII.
 pub fn escape_json(json: &str) -> String {
     replace_controls(json, |c| match c {
         '\n' => c.to_string(),
@@ -59,7 +60,8 @@ pub fn print_json(document: &impl serde::Serialize) -> io::Result<()> {
     print_escaped(&escape_json(&(serde_json::to_string_pretty(document)? + "\n")))
 }
 
-/// Writes a message to stderr. Its further lines are indented, so that none can pass for a message of its own.
+/// Writes a message to stderr. Its further lines are indented, so that none can pass for a message
+/// of its own.
 pub fn print_message(text: &str) {
     write_stderr(&format!("{}\n", escape_lines(text.trim_end()).replace('\n', "\n  ")));
 }

@@ -1,4 +1,5 @@
-//! Parses the times and durations in arguments, and tells a person at a terminal how they are understood.
+//! Parses the times and durations in arguments, and tells a person at a terminal how they are
+//! understood.
 
 use std::time::Duration;
 
@@ -41,7 +42,8 @@ pub fn parse_until(text: &str) -> Result<Timestamp, String> {
     parse_time(text, Moment::to_last)
 }
 
-/// The `--until` of an undo. East of UTC, a local time without its zone lies in the future, and would limit nothing.
+/// The `--until` of an undo. East of UTC, a local time without its zone lies in the future, and
+/// would limit nothing.
 pub fn parse_accident_end(text: &str) -> Result<Timestamp, String> {
     check_zone(text, wall_clock())?;
     parse_until(text)
@@ -90,7 +92,8 @@ pub fn spell_time(time: Timestamp) -> String {
     format!("{:.19} UTC", date::to_iso8601(time).replace('T', " "))
 }
 
-/// The node parses the value of a variable, and answers with its meaning. But it cannot tell a person from a script.
+/// The node parses the value of a variable, and answers with its meaning. But it cannot tell a
+/// person from a script.
 pub fn check_variable(name: &str, value: &str) -> Result<(), String> {
     if DURATION_VARIABLES.contains(&name) { check_unit(value) } else { Ok(()) }
 }

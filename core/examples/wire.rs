@@ -1,7 +1,8 @@
 //! Measures the cost of the node protocol: `cargo run --release -p mews-core --example wire`.
 //!
-//! Streams messages of 1 MiB from one connection to another in memory, on one thread, for both ciphers. Then measures
-//! the memory of an idle connection, as the connection and as the kernel report it.
+//! Streams messages of 1 MiB from one connection to another in memory, on one thread, for both
+//! ciphers. Then measures the memory of an idle connection, as the connection and as the kernel
+//! report it.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an example is a shell")]
 
 use std::{

@@ -1,29 +1,33 @@
 //! The pure core of Mews, a lightweight, geo-distributed, S3-compatible object store.
 //!
-//! The core makes all decisions and performs no IO: it has no clock, source of randomness, thread, socket, file or
-//! runtime. A *shell* performs the IO, and drives two kinds of state machine:
+//! The core makes all decisions and performs no IO: it has no clock, source of randomness, thread,
+//! socket, file or runtime. A *shell* performs the IO, and drives two kinds of state machine:
 //!
-//! * One [`Node`](node::Node) for the life of the process. It knows the peers and the layouts, admits requests, and
-//!   schedules background jobs. It requests work with a [`NodeEffect`](node::NodeEffect), and learns the result from a
-//!   [`NodeEvent`](node::NodeEvent).
+//! * One [`Node`](node::Node) for the life of the process. It knows the peers and the layouts,
+//!   admits requests, and schedules background jobs. It requests work with a
+//!   [`NodeEffect`](node::NodeEffect), and learns the result from a [`NodeEvent`](node::NodeEvent).
 //! * One [`Task`](task::Task) for each request and each run of a job. It requests work with an
 //!   [`Effect`](effect::Effect), and learns the result from a [`Completion`](effect::Completion).
 //!
 //! # The run loop
 //!
-//! Both are driven in the same way. **After every call that changes a machine, drain its effects before the next such
-//! call.**
+//! Both are driven in the same way. **After every call that changes a machine, drain its effects
+//! before the next such call.**
 //!
 //! 1. For a task, call `start(now)` once.
-//! 2. Call `poll_effect()` until it returns `None`. Perform the effects in any order, or concurrently.
+//! 2. Call `poll_effect()` until it returns `None`. Perform the effects in any order, or
+//!    concurrently.
 //! 3. `poll_timeout()` returns the latest time for the next step, and its reason.
 //! 4. Wait for a completed effect, for that time, or for a task's client to disconnect.
-//! 5. Call `handle_event`, `handle_timeout` or `handle_disconnect` accordingly, with the current time.
-//! 6. Repeat from step 2. A task ends when `is_done()` returns true and its last effects are drained. A node never ends.
+//! 5. Call `handle_event`, `handle_timeout` or `handle_disconnect` accordingly, with the current
+//!    time.
+//! 6. Repeat from step 2. A task ends when `is_done()` returns true and its last effects are
+//!    drained. A node never ends.
 //!
 //! # A minimal shell
 //!
-//! This shell runs a single node, with its rows in memory and a virtual clock. It runs one task at a time.
+//! This shell runs a single node, with its rows in memory and a virtual clock. It runs one task at
+//! a time.
 //!
 //! ```
 //! use std::{collections::VecDeque, sync::Arc, time::Duration};
@@ -192,14 +196,17 @@
 //!
 //! # A complete shell
 //!
-//! A complete shell runs the node and all tasks concurrently, and performs the remaining effects. The documentation of
-//! each effect names its completion. `mews-host` and `mews-sim` are two such shells, and these parts help:
+//! A complete shell runs the node and all tasks concurrently, and performs the remaining effects.
+//! The documentation of each effect names its completion. `mews-host` and `mews-sim` are two such
+//! shells, and these parts help:
 //!
 //! * **Rows:** [`store::redb`] keeps them on a disk, with a journal.
-//! * **Blocks:** [`block::files`] stores them, and [`daemon::chunker`] cuts a request's body into them.
-//! * **Clients:** [`http::check`] turns a parsed HTTP head into a [`RequestHead`](http::RequestHead).
-//! * **Peers:** [`wire::Connection`] is the protocol, and [`rpc`] encodes effects as its messages. Pass incoming
-//!   requests to [`Node::serve_peer`](node::Node::serve_peer).
+//! * **Blocks:** [`block::files`] stores them, and [`daemon::chunker`] cuts a request's body into
+//!   them.
+//! * **Clients:** [`http::check`] turns a parsed HTTP head into a
+//!   [`RequestHead`](http::RequestHead).
+//! * **Peers:** [`wire::Connection`] is the protocol, and [`rpc`] encodes effects as its messages.
+//!   Pass incoming requests to [`Node::serve_peer`](node::Node::serve_peer).
 
 #![forbid(unsafe_code)]
 // Tests that match one variant mean all others, including future ones.

@@ -1,4 +1,5 @@
-//! `mewsd-smol`: the Mews daemon on smol, for small boards. It executes the core's effects and makes no decisions.
+//! `mewsd-smol`: the Mews daemon on smol, for small boards. It executes the core's effects and
+//! makes no decisions.
 
 mod runtime;
 mod workers;

@@ -35,11 +35,13 @@ use smol::{
 use crate::workers::Workers;
 
 thread_local! {
-    /// A read buffer for each thread instead of each connection, because the length of a read is unknown beforehand.
+    /// A read buffer for each thread instead of each connection, because the length of a read is
+    /// unknown beforehand.
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES_MAX]);
 }
 
-/// The worker threads, and a bounded number of threads for blocking work. These start on demand and end soon after.
+/// The worker threads, and a bounded number of threads for blocking work. These start on demand and
+/// end soon after.
 #[derive(Clone)]
 pub struct Smol {
     workers: &'static Workers,
@@ -77,7 +79,8 @@ impl Runtime for Smol {
     ) -> Result<T, PeerError> {
         let permit = self.blocking_permits.acquire_arc().await;
         let result = smol::unblock(move || {
-            // Held by the work and not by the waiting task, because cancelling the wait does not stop the thread.
+            // Held by the work and not by the waiting task, because cancelling the wait does not
+            // stop the thread.
             let _permit = permit;
             catch_unwind(AssertUnwindSafe(work))
         });
@@ -149,7 +152,8 @@ impl Runtime for Smol {
     }
 }
 
-/// A TCP connection for hyper. `smol-hyper` would zero each buffer first, and copy vectored writes into one buffer.
+/// A TCP connection for hyper. `smol-hyper` would zero each buffer first, and copy vectored writes
+/// into one buffer.
 pub struct Stream(Arc<Async<TcpStream>>);
 
 impl Read for Stream {

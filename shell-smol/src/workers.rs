@@ -1,7 +1,7 @@
 //! The worker threads, each with an executor of its own.
 //!
-//! A task stays on its worker. A shared executor would often wake a second thread for a request that the first one can
-//! serve, which takes 50 % more CPU time for a single client.
+//! A task stays on its worker. A shared executor would often wake a second thread for a request
+//! that the first one can serve, which takes 50 % more CPU time for a single client.
 
 use std::{
     cell::Cell,
@@ -29,7 +29,8 @@ pub struct Workers {
 }
 
 impl Workers {
-    /// Starts all workers but the first, which is the caller of [`Workers::block_on`]. They last as long as the process.
+    /// Starts all workers but the first, which is the caller of [`Workers::block_on`]. They last as
+    /// long as the process.
     pub fn start(count: usize) -> io::Result<&'static Self> {
         let executors = (0..count).map(|_| Executor::new()).collect();
         let workers: &Self =

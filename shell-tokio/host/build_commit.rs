@@ -1,6 +1,8 @@
-//! The build script of the three programs: sets `MEWS_COMMIT` to the commit that they are built from, and `cfg(unoptimised)`.
+//! The build script of the three programs: sets `MEWS_COMMIT` to the commit that they are built
+//! from, and `cfg(unoptimised)`.
 //!
-//! Only they depend on it, so that a new commit rebuilds no library. Builds without Git can set the variable themselves.
+//! Only they depend on it, so that a new commit rebuilds no library. Builds without Git can set the
+//! variable themselves.
 
 use std::{path::Path, process::Command};
 
@@ -33,7 +35,8 @@ fn set_commit() {
     if let Some(commit) = run_git(&["rev-parse", "--short=7", "HEAD"]) {
         println!("cargo::rustc-env=MEWS_COMMIT={commit}");
     }
-    // `HEAD` changes with a checkout, and its log with each commit. A missing file would cause a rebuild each time.
+    // `HEAD` changes with a checkout, and its log with each commit. A missing file would cause a
+    // rebuild each time.
     let files = ["HEAD", "logs/HEAD"].map(|name| run_git(&["rev-parse", "--git-path", name]));
     for file in
         files.into_iter().flatten().filter(|file| Path::new(file).try_exists().unwrap_or(true))

@@ -1,7 +1,8 @@
-//! `mewsd`: the Mews daemon on tokio, for servers. It executes the core's effects and makes no decisions.
+//! `mewsd`: the Mews daemon on tokio, for servers. It executes the core's effects and makes no
+//! decisions.
 //!
-//! Most of `mews-host` is compiled here. As a library, that begins while other crates are still being optimised; a
-//! program would wait for all of them.
+//! Most of `mews-host` is compiled here. As a library, that begins while other crates are still
+//! being optimised; a program would wait for all of them.
 
 mod runtime;
 

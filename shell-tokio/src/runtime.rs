@@ -33,7 +33,8 @@ pub struct Tokio(pub Handle);
 
 type AnyOutput = Box<dyn Any + Send>;
 
-// Tokio's code for a task is compiled again for each type of task, so all tasks have one of two types.
+// Tokio's code for a task is compiled again for each type of task, so all tasks have one of two
+// types.
 impl Tokio {
     fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) -> JoinHandle<()> {
         self.0.spawn(task)
@@ -76,7 +77,8 @@ impl Runtime for Tokio {
     ) -> Result<T, PeerError> {
         let result = self.spawn_blocking_boxed(Box::new(|| Box::new(work()))).await;
         if result.as_ref().is_err_and(JoinError::is_cancelled) {
-            // The runtime is shutting down and will drop the caller, which would log an error as a disk fault.
+            // The runtime is shutting down and will drop the caller, which would log an error as a
+            // disk fault.
             return future::pending().await;
         }
         // Any other failure is a panic, which has been logged already.

@@ -1,4 +1,5 @@
-//! The questions about addresses of nodes. Nodes remember the answers and dial them, so each is checked first.
+//! The questions about addresses of nodes. Nodes remember the answers and dial them, so each is
+//! checked first.
 
 use std::net::SocketAddr;
 

@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::{Failure, value::parse_answer};
 
-/// An answer of the type `T` as it came. `--json` prints it with the fields that this program does not know.
+/// An answer of the type `T` as it came. `--json` prints it with the fields that this program does
+/// not know.
 pub struct Json<T>(Value, PhantomData<T>);
 
 impl<T> Json<T> {
@@ -34,7 +35,8 @@ impl<T> From<Json<T>> for Value {
     }
 }
 
-/// Visits each page of a list. `visit` gets the cursor of its page, and returns that of the next one.
+/// Visits each page of a list. `visit` gets the cursor of its page, and returns that of the next
+/// one.
 pub fn follow_pages<C>(
     mut visit: impl FnMut(Option<C>) -> Result<Option<C>, Failure>,
 ) -> Result<(), Failure> {

@@ -1,4 +1,5 @@
-//! The reports of backups: `mews backup list`, `mews backup forget`, and their table in `mews status`.
+//! The reports of backups: `mews backup list`, `mews backup forget`, and their table in
+//! `mews status`.
 
 use mews_admin_api::{api::BackupResp, call};
 use mews_base::{size::BinarySize, span::format_seconds};

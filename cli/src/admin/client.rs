@@ -85,7 +85,8 @@ impl Client {
         Ok(Self { is_import_source: true, ..client })
     }
 
-    /// The usual S3 endpoint beside this Admin API. It has the same scheme, so that objects are as protected as the token.
+    /// The usual S3 endpoint beside this Admin API. It has the same scheme, so that objects are as
+    /// protected as the token.
     pub fn default_s3_endpoint(&self) -> String {
         format!("{}://{}:{S3_PORT}", self.url().scheme, self.url().host)
     }
@@ -181,7 +182,8 @@ impl Client {
         self.send_for_pages(C::CALL, page).map(Json::new)
     }
 
-    /// All of `ListBucketsInfo`, in the largest pages: each page makes the node scan its buckets and keys.
+    /// All of `ListBucketsInfo`, in the largest pages: each page makes the node scan its buckets
+    /// and keys.
     pub fn get_bucket_infos(&self) -> Result<Json<Vec<GetBucketInfoResponse>>, Failure> {
         let limit = LIST_PAGE_SIZE.to_string();
         let query = [("limit", limit.as_str())];
@@ -328,7 +330,8 @@ impl Client {
         ))
     }
 
-    /// Sends a request of the S3 API for a bucket, which the token authorizes. The query must be encoded.
+    /// Sends a request of the S3 API for a bucket, which the token authorizes. The query must be
+    /// encoded.
     pub fn send_to_bucket(
         &self,
         method: &str,

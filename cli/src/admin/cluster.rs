@@ -24,7 +24,8 @@ use super::{
 };
 use crate::page::Page;
 
-/// The status waits this long for the size of deleted data, because it is needed most when a node hangs.
+/// The status waits this long for the size of deleted data, because it is needed most when a node
+/// hangs.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Show whether your data is safe, and what to do if it is not.
@@ -73,7 +74,8 @@ pub fn run_status(client: &Client, args: &StatusArgs, as_json: bool) -> Result<O
     Ok(Output::with_page(status, summarize_health(&health).blank_line().append(details)))
 }
 
-/// The figure of `mews stats`. The gossiped sizes in the status lack the deletions of the last 20 minutes.
+/// The figure of `mews stats`. The gossiped sizes in the status lack the deletions of the last 20
+/// minutes.
 fn describe_deleted_data(client: &Client) -> Option<String> {
     let client = client.clone().with_timeout(USAGE_TIMEOUT);
     // The status is complete without this line. `mews stats` waits longer, and reports the error.

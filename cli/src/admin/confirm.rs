@@ -9,7 +9,8 @@ fn is_yes(answer: &str) -> bool {
     matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
 }
 
-/// Succeeds if `yes` is set, or if the user confirms at a terminal. `effect` is a sentence without its full stop.
+/// Succeeds if `yes` is set, or if the user confirms at a terminal. `effect` is a sentence without
+/// its full stop.
 pub fn require_confirmation(yes: bool, effect: &str) -> Result<(), Failure> {
     if yes {
         return Ok(());

@@ -236,7 +236,8 @@ fn parse_node_id(text: &str) -> Option<String> {
     is_id.then(|| text.to_ascii_lowercase())
 }
 
-/// All nodes, unless several have the wanted name. A gone node keeps its name only until another takes it.
+/// All nodes, unless several have the wanted name. A gone node keeps its name only until another
+/// takes it.
 fn list_node_candidates(
     status: &GetClusterStatusResponse,
     wanted: &str,

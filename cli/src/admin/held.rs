@@ -1,4 +1,5 @@
-//! `mews node held`: the objects that nodes hold back, until the operator publishes or discards them.
+//! `mews node held`: the objects that nodes hold back, until the operator publishes or discards
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -207,7 +208,8 @@ fn describe_export(node: &str, held: &[HeldObject]) -> Option<Page> {
     Some(page.line("Once you have all that you need, run `mews fix` and discard the held copies."))
 }
 
-/// Names the data that `mews node confirm deletion` destroys, in sentences without the last full stop.
+/// Names the data that `mews node confirm deletion` destroys, in sentences without the last full
+/// stop.
 pub fn describe_deletion(client: &Client, nodes: &str) -> String {
     let held = match fetch_held(client, nodes, NAMED_MAX) {
         Ok(held) => held,

@@ -81,7 +81,8 @@ pub fn run_kept(client: &Client, args: KeptArgs) -> Result<Output, Failure> {
     }
 }
 
-/// The IDs of the storage nodes that are up. The primary zone may be gone, so the others are only named.
+/// The IDs of the storage nodes that are up. The primary zone may be gone, so the others are only
+/// named.
 fn list_storage_nodes(client: &Client) -> Result<Vec<String>, Failure> {
     let stores = |node: &api::NodeResp| {
         node.draining || node.role.as_ref().is_some_and(|role| role.capacity.is_some())
@@ -167,7 +168,8 @@ fn wait_for_nodes(client: &Client, nodes: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The objects that a restoration covers, and their nodes. After a loss, these are the objects from before it.
+/// The objects that a restoration covers, and their nodes. After a loss, these are the objects from
+/// before it.
 fn select_restorable(
     nodes: &[String],
     mut lists: Vec<Vec<KeptObjectResp>>,

@@ -218,7 +218,8 @@ fn stage_changes(client: &Client, changes: &UpdateLayoutRequest) -> Result<Outpu
     show_staged_layout(client.post(call::UpdateClusterLayout, changes)?)
 }
 
-/// Both variants of [`api::PreviewClusterLayoutChangesResponse`]. As an untagged enum, it would tolerate no missing field.
+/// Both variants of [`api::PreviewClusterLayoutChangesResponse`]. As an untagged enum, it would
+/// tolerate no missing field.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct LayoutPreview {
@@ -300,7 +301,8 @@ fn recover_layout(client: &Client, args: &LayoutRecover) -> Result<Output, Failu
     let mut body =
         api::RecoverRequest { lost_nodes: lost.collect::<Result<_, _>>()?, version: None };
     let plan = client.post(call::RecoverClusterLayout, &body)?.parse()?;
-    // The plan goes to stderr, because the operator needs it before the question. Only the result goes to stdout.
+    // The plan goes to stderr, because the operator needs it before the question. Only the result
+    // goes to stdout.
     terminal::print_to_stderr(&Page::new().lines(plan.message));
     let warning = "this removes the given nodes and loses all data that only they have. Make sure \
          that they are shut down: if they are only cut off, the cluster forks, and both sides \
@@ -351,7 +353,8 @@ fn fetch_layout(client: &Client) -> Result<GetClusterLayoutResponse, Failure> {
 fn assign_role(client: &Client, args: LayoutAssign) -> Result<Output, Failure> {
     let id = find::node_id(client, &args.node)?;
     let layout = fetch_layout(client)?;
-    // Staged roles take precedence over those in force, because each of two commands may change a part.
+    // Staged roles take precedence over those in force, because each of two commands may change a
+    // part.
     let staged =
         layout.staged_role_changes.into_iter().filter(|it| it.id == id).find_map(|it| it.role);
     let current = layout.roles.into_iter().find(|role| role.id == id);

@@ -1,4 +1,5 @@
-//! Finds the address of the Admin API and its token: in options, variables, and the files of a node.
+//! Finds the address of the Admin API and its token: in options, variables, and the files of a
+//! node.
 
 use std::{
     io,
@@ -34,7 +35,8 @@ impl AdminOptions {
         self.dir.as_deref().unwrap_or_else(|| mews_local::find_default_dir())
     }
 
-    /// Selects the configuration of a package, if nothing else is selected and its metadata is not in the usual place.
+    /// Selects the configuration of a package, if nothing else is selected and its metadata is not
+    /// in the usual place.
     pub(super) fn prefer_package_config(mut self) -> Self {
         let given = [&self.url, &self.token, &self.dir, &self.config];
         let is_selected = given.iter().any(|option| option.is_some())
@@ -106,7 +108,8 @@ fn locate_by_dir(options: AdminOptions) -> Result<UrlAndToken, Failure> {
     let token = options.token.or(token_variable);
     let url = parse_url(match options.url.or(url_variable) {
         Some(url) => Sourced::given(url),
-        // A token given by the user must not go to an address that was merely found in the current folder.
+        // A token given by the user must not go to an address that was merely found in the current
+        // folder.
         None if token.is_some() && options.dir.is_none() => {
             Sourced::given(DEFAULT_ADMIN_URL.to_owned())
         }
@@ -140,7 +143,8 @@ fn read_local_token_variable() -> Option<String> {
     read_env("MEWS_ADMIN_TOKEN").filter(|_| read_env("MEWS_ADMIN_URL").is_none())
 }
 
-/// Reads only the options that it needs, because the user may have no access to the node's other secrets.
+/// Reads only the options that it needs, because the user may have no access to the node's other
+/// secrets.
 fn locate_by_config(path: &Path, options: AdminOptions) -> Result<UrlAndToken, Failure> {
     let invalid = |reason: &str| Failure::Failed(format!("{}: {reason}", path.display()));
     let text = read_text(path).map_err(|error| invalid(&error.to_string()))?;
@@ -175,7 +179,8 @@ fn locate_by_config(path: &Path, options: AdminOptions) -> Result<UrlAndToken, F
     Ok((url, token))
 }
 
-/// The address that the daemon has saved. No default replaces it: another program on that port would get the token.
+/// The address that the daemon has saved. No default replaces it: another program on that port
+/// would get the token.
 fn read_saved_url(metadata_dir: &Path) -> Result<Sourced<String>, Failure> {
     let path = metadata_dir.join(plan::ADMIN_URL);
     match read_text(&path) {
@@ -215,7 +220,8 @@ fn read_token(path: &Path) -> Result<Sourced<String>, Failure> {
 }
 
 fn parse_url(Sourced { value, file }: Sourced<String>) -> Result<Sourced<ServerUrl>, Failure> {
-    // Only an address of this machine may omit the scheme, so that no token crosses a network unencrypted by accident.
+    // Only an address of this machine may omit the scheme, so that no token crosses a network
+    // unencrypted by accident.
     let address = complete_address(value.trim()).to_ascii_lowercase();
     let is_local = address.starts_with("localhost:")
         || address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback());

@@ -146,7 +146,8 @@ fn name_node(status: &GetClusterStatusResponse, id: &str) -> String {
     NodeNames::from_answer(status).get(id)
 }
 
-/// Shows the plan. If the daemon finds the node down, the operator first has to say that it is destroyed.
+/// Shows the plan. If the daemon finds the node down, the operator first has to say that it is
+/// destroyed.
 fn plan_removal(
     name: &str,
     is_destroyed: bool,

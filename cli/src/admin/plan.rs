@@ -54,7 +54,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Prints the plan to stderr, because the operator needs it before the question. Only the result goes to stdout.
+    /// Prints the plan to stderr, because the operator needs it before the question. Only the
+    /// result goes to stdout.
     pub fn show(
         client: &Client,
         action: Action,

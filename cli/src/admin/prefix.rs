@@ -1,5 +1,5 @@
-//! Recognises a key prefix that was probably meant as a path, a URL or a pattern. Keys can begin like these, so no command
-//! refuses such a prefix.
+//! Recognises a key prefix that was probably meant as a path, a URL or a pattern. Keys can begin
+//! like these, so no command refuses such a prefix.
 
 use mews_base::shell;
 

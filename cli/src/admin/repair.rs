@@ -16,7 +16,8 @@ use super::{
 };
 use crate::{page::Page, terminal};
 
-/// Start a repair: tables, blocks, versions, uploads, block-refs, counters, objects, encryption, rebalance, hand-over, or scrub.
+/// Start a repair: tables, blocks, versions, uploads, block-refs, counters, objects, encryption,
+/// rebalance, hand-over, or scrub.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
@@ -128,7 +129,8 @@ pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure>
     Output::per_node(json, |_| Page::new().line(message))
 }
 
-/// The operator's answer. `None` leaves the decision to the nodes, which free nothing after a declared loss.
+/// The operator's answer. `None` leaves the decision to the nodes, which free nothing after a
+/// declared loss.
 fn ask_about_lost_nodes(client: &Client) -> Option<bool> {
     let status = match find::fetch_status(client) {
         Ok(status) => status,

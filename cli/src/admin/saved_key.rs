@@ -1,4 +1,5 @@
-//! Keeps the file `credentials` of a quickstart in step with its key. The daemon writes it only at a start.
+//! Keeps the file `credentials` of a quickstart in step with its key. The daemon writes it only at
+//! a start.
 
 use std::{
     fs, io,

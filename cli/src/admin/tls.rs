@@ -27,7 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longer than two orders, one for each kind of challenge.
 const RENEWAL_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// After the first failure, the daemon soon tries the other kind of challenge. A longer delay means that both failed.
+/// After the first failure, the daemon soon tries the other kind of challenge. A longer delay means
+/// that both failed.
 const RETRY_WAIT_MAX_SECS: u64 = 30;
 
 /// Show and renew TLS certificates from Let's Encrypt or another ACME certificate authority.

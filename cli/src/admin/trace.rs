@@ -82,7 +82,8 @@ pub fn run_trace(client: Client, args: TraceArgs, as_json: bool) -> Result<Outpu
     Ok(output.with_failure(Some("the trace is incomplete, because nodes are missing".to_owned())))
 }
 
-/// The ID finds requests from before a renaming. Without one, the nodes compare the text, as for a deleted key.
+/// The ID finds requests from before a renaming. Without one, the nodes compare the text, as for a
+/// deleted key.
 fn resolve_key(client: &Client, key: String) -> String {
     find::key_id(&client.clone().with_timeout(LOOKUP_TIMEOUT), &key).unwrap_or_else(|failure| {
         terminal::print_warning(&format!("cannot look up --key: {failure}"));
@@ -130,7 +131,8 @@ fn follow_requests(
     }
 }
 
-/// Lines instead of a table, which would shorten names. Repeated advice stands only below its last request.
+/// Lines instead of a table, which would shorten names. Repeated advice stands only below its last
+/// request.
 fn show_requests(requests: &[TracedRequest]) -> Page {
     let mut given = BTreeSet::new();
     let mut lines = Vec::new();

@@ -102,7 +102,8 @@ pub(super) fn show_invitation(created: &api::CreateInvitationResponse) -> Page {
         ))
 }
 
-/// Where a join line belongs. On another machine, that of a replacement would take the wrong name and zone.
+/// Where a join line belongs. On another machine, that of a replacement would take the wrong name
+/// and zone.
 pub(super) fn describe_invited_machine(created: &api::CreateInvitationResponse) -> String {
     match &created.replaces {
         Some(old) => format!("the machine that replaces {}", old.name),

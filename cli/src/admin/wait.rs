@@ -29,7 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between lines that are not on a terminal, so that a log of hours stays readable.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The maximum number of consecutive failed checks. A restarting node is available again within half a minute.
+/// The maximum number of consecutive failed checks. A restarting node is available again within
+/// half a minute.
 const FAILURES_MAX: u32 = 60;
 
 /// This many runs of the job `fetch` fail in a row within about a minute.
@@ -246,7 +247,8 @@ fn is_layout_complete(history: &GetClusterLayoutHistoryResponse) -> bool {
     history.waiting_for.is_empty() && history.copying.complete
 }
 
-/// The blocks still to be fetched, from all nodes' answers to `ListWorkers`; `None` if there are none.
+/// The blocks still to be fetched, from all nodes' answers to `ListWorkers`; `None` if there are
+/// none.
 fn format_blocks_left(answer: &WorkersByNode) -> Option<String> {
     let workers = answer.success.values().flatten();
     let mut blocks = 0;
@@ -261,7 +263,8 @@ fn format_blocks_left(answer: &WorkersByNode) -> Option<String> {
     (blocks > 0).then(|| format!("Remaining blocks: {blocks} (about {}{eta}).", BinarySize(left)))
 }
 
-/// The progress of this repair on each node, from the answer of `ListWorkers`; `None` if no node is running it.
+/// The progress of this repair on each node, from the answer of `ListWorkers`; `None` if no node is
+/// running it.
 fn format_repair_progress(answer: &WorkersByNode, name: &str) -> Option<String> {
     let left = answer.success.iter().filter_map(|(node, workers)| {
         let worker = workers.iter().find(|worker| worker.name == name)?;

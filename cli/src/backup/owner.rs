@@ -1,4 +1,5 @@
-//! Chooses the user as whom `sudo mews backup` runs. Files of root would make the next run of a service fail.
+//! Chooses the user as whom `sudo mews backup` runs. Files of root would make the next run of a
+//! service fail.
 
 use std::path::Path;
 
@@ -8,7 +9,8 @@ use mews_local::User;
 
 use crate::{admin::Client, failure::Failure, terminal};
 
-/// Continues as the user of the last run. A new backup goes to the user of the node if the place is that user's.
+/// Continues as the user of the last run. A new backup goes to the user of the node if the place is
+/// that user's.
 pub(super) fn assume_owner(client: &Client, dir: &Path) -> Result<(), Failure> {
     if !mews_local::is_root() {
         return Ok(());

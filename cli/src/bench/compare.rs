@@ -1,4 +1,5 @@
-//! Runs a workload on one endpoint, or alternately on two, so that other load on the machine affects both.
+//! Runs a workload on one endpoint, or alternately on two, so that other load on the machine
+//! affects both.
 
 use super::{
     fixture::Fixture,

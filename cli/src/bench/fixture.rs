@@ -63,7 +63,8 @@ impl Fixture {
             series: BTreeMap::new(),
             created_bucket: false,
         };
-        // In some regions, CreateBucket succeeds for an existing own bucket. So only HEAD shows that it exists.
+        // In some regions, CreateBucket succeeds for an existing own bucket. So only HEAD shows
+        // that it exists.
         let head = fixture.send_request(S3Request::bucket("HEAD"))?;
         if head.header("server") == Some(UNOPTIMISED_SERVER) {
             terminal::print_warning(&format!(
@@ -84,7 +85,8 @@ impl Fixture {
         Ok(fixture)
     }
 
-    /// Creates the objects that the workload needs, and runs it. `servers` are the server's processes.
+    /// Creates the objects that the workload needs, and runs it. `servers` are the server's
+    /// processes.
     pub fn measure(&mut self, work: &Workload, servers: &[u32]) -> Result<Measurement, Failure> {
         let existing_prefix = self.prepare_objects(work)?;
         let new = match &self.named_series {
@@ -160,7 +162,8 @@ impl Fixture {
         }
     }
 
-    /// Checks the last object of an earlier run: listings and deletions would also succeed without any.
+    /// Checks the last object of an earlier run: listings and deletions would also succeed without
+    /// any.
     fn check_series(&self, series: &str, objects: u64) -> Result<(), Failure> {
         let key = KeySeries::key(series, objects.saturating_sub(1));
         let response = self.send_request(S3Request::object("HEAD", &key))?;
@@ -210,8 +213,8 @@ impl Fixture {
         Ok(())
     }
 
-    /// Sends a request outside any measurement, on its own connection: workloads outlast a server's idle timeout.
-    /// Retries for a while if the server asks for that.
+    /// Sends a request outside any measurement, on its own connection: workloads outlast a server's
+    /// idle timeout. Retries for a while if the server asks for that.
     fn send_request(&self, request: S3Request<'_>) -> Result<HttpResponse, Failure> {
         let store = &self.bucket.store;
         retry_while_busy(|| {

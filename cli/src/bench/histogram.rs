@@ -1,5 +1,5 @@
-//! A histogram of durations with a bounded relative error, in constant memory. Each power of two is divided into 64
-//! equal parts, so a returned value is at most 1.6 % too high.
+//! A histogram of durations with a bounded relative error, in constant memory. Each power of two is
+//! divided into 64 equal parts, so a returned value is at most 1.6 % too high.
 
 use std::time::Duration;
 
@@ -45,7 +45,8 @@ impl Histogram {
         self.total
     }
 
-    /// The least duration that at least this share (0 to 1) does not exceed; zero if the histogram is empty.
+    /// The least duration that at least this share (0 to 1) does not exceed; zero if the histogram
+    /// is empty.
     pub fn quantile(&self, share: f64) -> Duration {
         let rank = ((share * self.total as f64).ceil() as u64).clamp(1, self.total.max(1));
         let mut seen = 0;

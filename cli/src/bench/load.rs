@@ -122,8 +122,8 @@ pub fn run(
     Ok(measurement)
 }
 
-/// Runs a thread's connections. The time starts when every thread is ready, so it does not include the creation of
-/// payloads.
+/// Runs a thread's connections. The time starts when every thread is ready, so it does not include
+/// the creation of payloads.
 fn run_thread(
     connections: Result<Vec<LoadConnection<'_>>, Failure>,
     duration: Duration,
@@ -166,8 +166,8 @@ impl<'a> LoadConnection<'a> {
         keys: &'a KeySeries,
     ) -> Result<Self, Failure> {
         let puts = work.kind == WorkloadKind::Put || work.put_percent > 0;
-        // No two runs, workloads or connections send the same bytes, because a store that deduplicates blocks must not
-        // benefit.
+        // No two runs, workloads or connections send the same bytes, because a store that
+        // deduplicates blocks must not benefit.
         let mut hasher = DefaultHasher::new();
         (&keys.new_prefix, index, wall_clock().0).hash(&mut hasher);
         let seed = hasher.finish();
@@ -188,7 +188,8 @@ impl<'a> LoadConnection<'a> {
         })
     }
 
-    /// Works until the time or the number of operations is reached. An answer that comes too late counts as one error.
+    /// Works until the time or the number of operations is reached. An answer that comes too late
+    /// counts as one error.
     async fn run(mut self, end: Instant) -> Result<Measurement, Failure> {
         let late = end + GRACE_PERIOD;
         let finished = {

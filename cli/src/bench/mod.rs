@@ -1,7 +1,8 @@
 //! `mews bench`: generates load on any S3 endpoint, and measures its performance.
 //!
-//! Connections are kept alive, and each sends its next request after the last answer. Payloads are created in advance,
-//! and bodies are never inspected. So the generator costs little compared with the store that it measures.
+//! Connections are kept alive, and each sends its next request after the last answer. Payloads are
+//! created in advance, and bodies are never inspected. So the generator costs little compared with
+//! the store that it measures.
 
 mod compare;
 mod fixture;
@@ -81,10 +82,12 @@ pub struct BenchArgs {
     /// number of operations, instead of a duration
     #[argh(option)]
     pub count: Option<u64>,
-    /// number of prepared objects for get, head, list, delete and mixed (default by operation and size; with --suite, for list and delete)
+    /// number of prepared objects for get, head, list, delete and mixed (default by operation and
+    /// size; with --suite, for list and delete)
     #[argh(option)]
     pub objects: Option<u64>,
-    /// key prefix that put writes to; other operations then use the objects of an earlier put with --keep, and need --objects
+    /// key prefix that put writes to; other operations then use the objects of an earlier put with
+    /// --keep, and need --objects
     #[argh(option)]
     pub prefix: Option<String>,
     /// percentage of puts in mixed (default 30)

@@ -2,7 +2,8 @@
 
 use std::{fs, io, time::Duration};
 
-/// The unit of CPU times in /proc/PID/stat: `USER_HZ`, which is 100 on every architecture that Mews is built for.
+/// The unit of CPU times in /proc/PID/stat: `USER_HZ`, which is 100 on every architecture that Mews
+/// is built for.
 const TICKS_PER_SECOND: u64 = 100;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,8 +38,8 @@ fn add_usage(a: ProcessUsage, b: ProcessUsage) -> ProcessUsage {
     }
 }
 
-/// `utime` and `stime`, the 14th and 15th field. The second field is the command's name in parentheses, which may
-/// contain anything.
+/// `utime` and `stime`, the 14th and 15th field. The second field is the command's name in
+/// parentheses, which may contain anything.
 fn parse_cpu_ticks(stat: &str) -> Option<u64> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace().skip(11);
@@ -77,7 +78,8 @@ mod tests {
         assert!(usage.peak_memory > 100_000, "{usage:?}");
         assert!(super::read_usage(u32::MAX).is_err());
         let this = std::process::id();
-        // Two readings cannot be compared: the kernel's count of resident pages is approximate, so even the peak may fall.
+        // Two readings cannot be compared: the kernel's count of resident pages is approximate, so
+        // even the peak may fall.
         assert!(total_usage(&[this, this]).unwrap().peak_memory > 200_000);
         assert!(total_usage(&[this, u32::MAX]).is_err());
     }

@@ -21,8 +21,8 @@ const WORKLOADS: [(WorkloadKind, u64, usize); 12] = [
     (WorkloadKind::Delete, 1 << 10, 64),
 ];
 
-/// Other parameters come from the arguments. `--objects` only applies to workloads with small objects: the
-/// same number of 16 MiB objects would fill a disk.
+/// Other parameters come from the arguments. `--objects` only applies to workloads with small
+/// objects: the same number of 16 MiB objects would fill a disk.
 pub fn list_workloads(args: &BenchArgs) -> Vec<Workload> {
     let by_size = BenchArgs { objects: None, ..args.clone() };
     let row = |(kind, size, connections)| {

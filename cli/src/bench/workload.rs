@@ -17,7 +17,8 @@ pub const OBJECT_SIZE_MAX: u64 = 5 << 30;
 /// The number of keys on a page of a listing.
 pub const LIST_PAGE_KEYS: u64 = 1000;
 
-/// The maximum number of threads that share the connections. With more, each connection has its own thread.
+/// The maximum number of threads that share the connections. With more, each connection has its own
+/// thread.
 pub const SHARED_THREADS_MAX: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -144,7 +145,8 @@ pub struct RandomPayload {
     bytes: Vec<u8>,
 }
 
-/// The interval of marks in a payload. They prevent two objects from sharing a block, however small blocks are.
+/// The interval of marks in a payload. They prevent two objects from sharing a block, however small
+/// blocks are.
 const MARK_INTERVAL: usize = 64 << 10;
 
 impl RandomPayload {

@@ -89,8 +89,8 @@ impl fmt::Display for ServerUrl {
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     pub(super) addrs: Arc<[SocketAddr]>,
-    /// The index of the address that accepted last. Clones share it, so that a dead address delays only the first
-    /// connection.
+    /// The index of the address that accepted last. Clones share it, so that a dead address delays
+    /// only the first connection.
     preferred: Arc<AtomicUsize>,
     /// The name in the server's certificate; `None` for plain HTTP.
     pub(super) tls_name: Option<String>,
@@ -105,8 +105,8 @@ impl Endpoint {
         Self { addrs: addrs.into(), preferred: Arc::default(), tls_name, blocking_timeout: None }
     }
 
-    /// Makes plain HTTP block its thread, for a thread with only one connection. A read or write fails with
-    /// `WouldBlock` after `timeout`.
+    /// Makes plain HTTP block its thread, for a thread with only one connection. A read or write
+    /// fails with `WouldBlock` after `timeout`.
     pub fn with_blocking_io(&self, timeout: Duration) -> Self {
         Self { blocking_timeout: Some(timeout), ..self.clone() }
     }

@@ -1,5 +1,5 @@
-//! A keep-alive connection with one request at a time. Bodies are counted and discarded, unless they are short or
-//! requested.
+//! A keep-alive connection with one request at a time. Bodies are counted and discarded, unless
+//! they are short or requested.
 
 use std::io::{self, Write};
 
@@ -30,7 +30,8 @@ const KEPT_BODY_MAX: usize = 8 << 20;
 pub struct HttpClient {
     endpoint: Endpoint,
     stream: Option<Box<dyn Stream>>,
-    /// Whether a request has begun whose response has not been read to its end. Such a connection cannot be reused.
+    /// Whether a request has begun whose response has not been read to its end. Such a connection
+    /// cannot be reused.
     is_busy: bool,
     /// The rest of the present response.
     body: Option<Body>,
@@ -79,8 +80,8 @@ impl HttpClient {
         self
     }
 
-    /// Sends a request and reads the response. `keep` requests its header fields and body. Closes the connection after
-    /// an error; the next request opens a new one.
+    /// Sends a request and reads the response. `keep` requests its header fields and body. Closes
+    /// the connection after an error; the next request opens a new one.
     pub async fn request(
         &mut self,
         head: &RequestHead,
@@ -95,7 +96,8 @@ impl HttpClient {
         };
         let sent = sent.await;
         let mut response = self.read_response(sent, head.method == "HEAD", keep).await?;
-        // A long copy or completion reports its failure after a 200. The body of a GET may be any object.
+        // A long copy or completion reports its failure after a 200. The body of a GET may be any
+        // object.
         if response.status == 200
             && matches!(head.method.as_str(), "PUT" | "POST")
             && let Some(failure) = find_late_failure(&response.body)
@@ -106,7 +108,8 @@ impl HttpClient {
         Ok(response)
     }
 
-    /// Begins a request whose body follows with [`Self::write_body`], and ends with [`Self::finish_request`].
+    /// Begins a request whose body follows with [`Self::write_body`], and ends with
+    /// [`Self::finish_request`].
     pub async fn begin_request(&mut self, head: &RequestHead) -> io::Result<()> {
         self.connect().await?;
         self.write_head(head, b"").await
@@ -126,12 +129,14 @@ impl HttpClient {
         stream.write_all(piece).await
     }
 
-    /// Reads the response to a request that was sent in pieces. `sent` is the result of the last of them.
+    /// Reads the response to a request that was sent in pieces. `sent` is the result of the last of
+    /// them.
     pub async fn finish_request(&mut self, sent: io::Result<()>) -> io::Result<HttpResponse> {
         self.read_response(sent, false, true).await
     }
 
-    /// Sends a GET, and reads the head of the response. [`Self::read_chunk`] returns the body of a success.
+    /// Sends a GET, and reads the head of the response. [`Self::read_chunk`] returns the body of a
+    /// success.
     pub async fn open_response(&mut self, head: &RequestHead) -> io::Result<HttpResponse> {
         self.begin_request(head).await?;
         let response = self.begin_response(Ok(()), false, true).await?;
@@ -176,7 +181,8 @@ impl HttpClient {
         }
     }
 
-    /// Connects unless there is a usable connection. A future that was dropped may have left an unusable one.
+    /// Connects unless there is a usable connection. A future that was dropped may have left an
+    /// unusable one.
     async fn connect(&mut self) -> io::Result<()> {
         if self.is_busy || self.stream.is_none() {
             self.stream = None;
@@ -225,7 +231,8 @@ impl HttpClient {
         is_head: bool,
         keep: bool,
     ) -> io::Result<HttpResponse> {
-        // A server may answer and close before it has read everything. Its answer says more than the broken pipe.
+        // A server may answer and close before it has read everything. Its answer says more than
+        // the broken pipe.
         let head = match (self.read_head(keep).await, sent) {
             (Ok(head), _) => head,
             (Err(_), Err(error)) | (Err(error), Ok(())) => return Err(error),

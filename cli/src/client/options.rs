@@ -45,14 +45,16 @@ impl BucketOptions<'_> {
     }
 }
 
-/// `--endpoint`, or else that of the store in `--dir`. The directory may also have nothing but credentials.
+/// `--endpoint`, or else that of the store in `--dir`. The directory may also have nothing but
+/// credentials.
 fn find_endpoint(given: Option<&str>, dir: Option<&str>) -> Result<String, Failure> {
     const USUAL: &str = "http://127.0.0.1:3900";
     let Some(dir) = dir.filter(|dir| given.is_none() && has_node(dir)).map(Path::new) else {
         return Ok(given.unwrap_or(USUAL).to_owned());
     };
     match AdminOptions::for_local_node(dir) {
-        // The token may be only in the daemon's environment. Another store would refuse the directory's key.
+        // The token may be only in the daemon's environment. Another store would refuse the
+        // directory's key.
         Err(_) if may_exist(dir.join(plan::CREDENTIALS)) => {
             terminal::print_message(&format!(
                 "note: cannot read the admin token or URL in --dir, so --endpoint is {USUAL}"
@@ -84,7 +86,8 @@ pub fn key_from_env() -> Option<AccessKey> {
     read_env("AWS_ACCESS_KEY_ID").zip(read_env("AWS_SECRET_ACCESS_KEY"))
 }
 
-/// The key. The sources in order: the arguments, the given directory, the environment, quickstart's default directory.
+/// The key. The sources in order: the arguments, the given directory, the environment, quickstart's
+/// default directory.
 fn find_credentials(args: &BucketOptions<'_>) -> Result<AccessKey, Failure> {
     if let Some(key) = key_from_args(args.access_key, args.secret_key)? {
         return Ok(key);

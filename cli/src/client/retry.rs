@@ -74,7 +74,8 @@ impl S3Connection {
         }
     }
 
-    /// Sends a GET, and returns the head of the answer. [`Self::read_chunk`] returns the body of a success.
+    /// Sends a GET, and returns the head of the answer. [`Self::read_chunk`] returns the body of a
+    /// success.
     pub async fn open_response(
         &mut self,
         bucket: &S3Bucket,

@@ -32,7 +32,8 @@ pub struct S3Store {
     region: String,
     /// Belongs to a temporary key.
     session_token: Option<Bytes>,
-    /// Authorizes requests to the Admin API in place of a signature. Buckets are then named by their IDs.
+    /// Authorizes requests to the Admin API in place of a signature. Buckets are then named by
+    /// their IDs.
     admin_token: Option<String>,
 }
 
@@ -116,7 +117,8 @@ impl S3Bucket {
                 head
             }
         };
-        // Without it, a proxy may unpack an object with `Content-Encoding: gzip`. It is not signed, because others rewrite it.
+        // Without it, a proxy may unpack an object with `Content-Encoding: gzip`. It is not signed,
+        // because others rewrite it.
         if matches!(request.method, "GET" | "HEAD") {
             head.headers.push(("accept-encoding".to_owned(), Bytes::from_static(b"identity")));
         }

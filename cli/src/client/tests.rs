@@ -9,7 +9,8 @@ use std::{
 
 use super::*;
 
-/// A server that gives each connection a list of literal answers, one per request, and then closes it.
+/// A server that gives each connection a list of literal answers, one per request, and then closes
+/// it.
 pub fn start_server(connections: Vec<Vec<&'static str>>) -> (SocketAddr, JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap();

@@ -15,8 +15,8 @@ use futures_rustls::{
 };
 use smol::Async;
 
-/// Begins TLS with a server of this name. It must have a certificate that the system trusts, or the one in
-/// `SSL_CERT_FILE`.
+/// Begins TLS with a server of this name. It must have a certificate that the system trusts, or the
+/// one in `SSL_CERT_FILE`.
 pub async fn connect_tls(
     stream: Async<TcpStream>,
     host: &str,
@@ -35,7 +35,8 @@ pub async fn connect_tls(
 
 fn build_client_config() -> Result<Arc<ClientConfig>, String> {
     let mut found = rustls_native_certs::load_native_certs();
-    // That library reports the errors of this file, but skips a certificate behind a byte order mark.
+    // That library reports the errors of this file, but skips a certificate behind a byte order
+    // mark.
     if let Some(Ok(pem)) = std::env::var_os("SSL_CERT_FILE").map(super::read_text) {
         found.certs.extend(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
     }

@@ -1,5 +1,5 @@
-//! Optional features: request headers and configuration documents. A store may refuse unknown ones. If it accepts them,
-//! they must take effect.
+//! Optional features: request headers and configuration documents. A store may refuse unknown ones.
+//! If it accepts them, they must take effect.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
@@ -36,8 +36,8 @@ fn finding_for_error(response: &HttpResponse) -> Finding {
     }
 }
 
-/// Puts an object with a header field, whose effect must show. `document` is the query of a document and a part that
-/// it must contain. Without one, HEAD must return the field.
+/// Puts an object with a header field, whose effect must show. `document` is the query of a
+/// document and a part that it must contain. Without one, HEAD must return the field.
 fn probe_header(
     session: &mut Session,
     name: &str,
@@ -109,7 +109,8 @@ fn probe_sse_c(session: &mut Session) -> ProbeResult {
     })
 }
 
-/// Puts a document for an object or a bucket. The document must contain `part` when it is read back.
+/// Puts a document for an object or a bucket. The document must contain `part` when it is read
+/// back.
 fn probe_document(
     session: &mut Session,
     key: Option<&str>,

@@ -1,8 +1,9 @@
-//! `mews doctor s3`: probes the features of an S3 endpoint. Each is honoured, refused, or silently ignored.
+//! `mews doctor s3`: probes the features of an S3 endpoint. Each is honoured, refused, or silently
+//! ignored.
 //!
-//! Users can do without a feature that a store refuses. But they find out too late about one that it accepts and
-//! ignores: a lock that does not lock, a checksum that is not verified. So every probe checks the effect, not only the
-//! status.
+//! Users can do without a feature that a store refuses. But they find out too late about one that
+//! it accepts and ignores: a lock that does not lock, a checksum that is not verified. So every
+//! probe checks the effect, not only the status.
 
 mod conditions;
 mod features;

@@ -182,7 +182,8 @@ impl Session {
         };
         for key in std::mem::take(&mut self.keys) {
             let request = S3Request::object("DELETE", &key);
-            // With versioning, a plain DELETE would only add a delete marker. Without, a server may refuse the parameter.
+            // With versioning, a plain DELETE would only add a delete marker. Without, a server may
+            // refuse the parameter.
             if self.require(request.clone().query("versionId=null")).is_err() {
                 match self.send(request) {
                     Ok(response) if response.status == 404 => {}

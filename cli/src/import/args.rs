@@ -81,7 +81,8 @@ macro_rules! source {
             /// number of objects to copy in parallel (default: 16)
             #[argh(option, default = "16")]
             pub connections: usize,
-            /// show what an import would do, without changing anything; exit code 1 if there is something to import
+            /// show what an import would do, without changing anything; exit code 1 if there is
+            /// something to import
             #[argh(switch)]
             pub diff: bool,
             /// compare the two stores without copying, reading every object's content from both;

@@ -39,8 +39,9 @@ enum Candidates {
     File,
 }
 
-/// The completions of the last word, in the format of the shells' scripts. The first line is `files` if the name of a
-/// file is possible, or else `words`. Then there is a line for each word, with its description after a tab.
+/// The completions of the last word, in the format of the shells' scripts. The first line is
+/// `files` if the name of a file is possible, or else `words`. Then there is a line for each word,
+/// with its description after a tab.
 pub fn complete_line(words: &[String]) -> String {
     let Some((last, before)) = words.split_last() else { return "words\n".to_owned() };
     let top = TopLevel::get_args_info();

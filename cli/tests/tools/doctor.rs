@@ -1,4 +1,5 @@
-//! Runs `mews doctor s3` against a small server that lies: it accepts everything and verifies nothing.
+//! Runs `mews doctor s3` against a small server that lies: it accepts everything and verifies
+//! nothing.
 
 use std::{
     collections::BTreeMap,

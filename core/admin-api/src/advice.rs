@@ -1,5 +1,6 @@
-//! The details of the status in sentences: for `mews status --verbose` and the console. A warning is a
-//! [problem](mews_cluster::problem), and is not worded here. Nor is the health, which only the daemon judges.
+//! The details of the status in sentences: for `mews status --verbose` and the console. A warning
+//! is a [problem](mews_cluster::problem), and is not worded here. Nor is the health, which only the
+//! daemon judges.
 
 mod zones;
 

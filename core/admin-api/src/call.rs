@@ -9,7 +9,8 @@ pub const READ_OBJECTS: &str = "ReadObjects";
 /// Reading objects below `/backup/`, and the calls of a backup, in the scope of a token.
 pub const BACKUP_SCOPE: &str = "Backup";
 
-/// One call as a type, such as [`RotateKey`]. It ties the server's handler and each client to the same body and answer.
+/// One call as a type, such as [`RotateKey`]. It ties the server's handler and each client to the
+/// same body and answer.
 pub trait TypedCall: Copy {
     const CALL: Call;
     type Body;
@@ -73,7 +74,8 @@ macro_rules! body_type {
     };
 }
 
-/// The value. A repetition of `calls!` that mentions an optional column is skipped for the rows without it.
+/// The value. A repetition of `calls!` that mentions an optional column is skipped for the rows
+/// without it.
 macro_rules! if_given {
     ($column:ty, $value:expr) => {
         $value

@@ -1,4 +1,5 @@
-//! The calls, requests and answers of the Admin API, and texts about them. The server and `mews` share them.
+//! The calls, requests and answers of the Admin API, and texts about them. The server and `mews`
+//! share them.
 
 #![forbid(unsafe_code)]
 
@@ -13,7 +14,8 @@ pub mod outcome;
 pub mod refusal;
 pub mod value;
 
-/// The OpenAPI document. A test generates it from the types of this crate, so that no program contains the generator.
+/// The OpenAPI document. A test generates it from the types of this crate, so that no program
+/// contains the generator.
 pub const OPENAPI_DOCUMENT: &str = include_str!("../openapi.json");
 
 /// The document contains no secret, so this path needs no token.

@@ -2,8 +2,9 @@
 //!
 //! Most texts are written where only IDs are known. So the names replace the IDs in finished texts.
 //!
-//! During a replacement, two nodes have one host name. A sentence then says "the old office" or "the new office". A
-//! command has the ID instead, because the name would be refused, or would mean the successor.
+//! During a replacement, two nodes have one host name. A sentence then says "the old office" or
+//! "the new office". A command has the ID instead, because the name would be refused, or would mean
+//! the successor.
 
 use std::collections::BTreeMap;
 
@@ -146,7 +147,8 @@ fn choose_name(hostname: &str, id: &str, stage: Stage, namesakes: &[Stage]) -> N
     NodeName { in_sentence, in_command: id.to_owned() }
 }
 
-/// Whether the end of a text is within backticks, or within a command that fills the rest of its line.
+/// Whether the end of a text is within backticks, or within a command that fills the rest of its
+/// line.
 fn ends_in_command(text: &str) -> bool {
     let last_part = text.rsplit(['`', '\n']).next().unwrap_or_default();
     text.matches('`').count() % 2 == 1 || last_part.split(' ').any(|word| word == "mews")

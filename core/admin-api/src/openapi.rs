@@ -1,7 +1,7 @@
 //! The OpenAPI 3.1 document of this API, from which clients and tests are generated.
 //!
-//! Calls, methods and parameters come from [`Call`], and the schemas are derived from the types of its bodies and
-//! answers.
+//! Calls, methods and parameters come from [`Call`], and the schemas are derived from the types of
+//! its bodies and answers.
 
 mod reference;
 mod tests;
@@ -184,7 +184,8 @@ fn describe_parameter(call: Call, name: &str) -> Value {
     })
 }
 
-/// Paths that are not calls: for monitoring, load balancers, proxies that request certificates, and this document.
+/// Paths that are not calls: for monitoring, load balancers, proxies that request certificates, and
+/// this document.
 fn describe_unversioned_routes() -> [(&'static str, Value); 4] {
     let text = |description: &str| {
         json!({

@@ -1,4 +1,5 @@
-//! Whether a failed call has changed something. The node says so in the message, and for programs in [`HEADER`].
+//! Whether a failed call has changed something. The node says so in the message, and for programs
+//! in [`HEADER`].
 
 use crate::call::Call;
 

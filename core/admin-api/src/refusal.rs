@@ -1,6 +1,8 @@
-//! How a client learns the [`Refusal`] behind an error. The JSON of an error is Garage's, and has no field for it.
+//! How a client learns the [`Refusal`] behind an error. The JSON of an error is Garage's, and has
+//! no field for it.
 //!
-//! A node names it in [`HEADER`] if the request has `Prefer:` [`PREFERENCE`]. Only [`Refusal::from_message`] reads words.
+//! A node names it in [`HEADER`] if the request has `Prefer:` [`PREFERENCE`]. Only
+//! [`Refusal::from_message`] reads words.
 
 use crate::api::Refusal;
 
@@ -8,7 +10,8 @@ pub const PREFERENCE: &str = "refusal";
 
 pub const HEADER: &str = "x-mews-refusal";
 
-/// The error of the repair `handOver` at a node that holds nothing back. Never reword it: nodes forward only the text.
+/// The error of the repair `handOver` at a node that holds nothing back. Never reword it: nodes
+/// forward only the text.
 pub const NOTHING_HELD: &str = "this node has no rows to hand over";
 
 /// In the error of a repair that is launched twice. Never reword it either.

@@ -1,6 +1,7 @@
 //! Formats fields of this API's answers, for sentences about them.
 
-/// The number of characters of an id to show. Enough to distinguish thousands, and accepted as an argument.
+/// The number of characters of an id to show. Enough to distinguish thousands, and accepted as an
+/// argument.
 pub const SHORT_ID_LEN: usize = 16;
 
 pub fn shorten_id(id: &str) -> String {

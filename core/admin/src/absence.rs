@@ -1,4 +1,5 @@
-//! Planned absences: the time that each node may be away, and the problems that cause no alert meanwhile.
+//! Planned absences: the time that each node may be away, and the problems that cause no alert
+//! meanwhile.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -30,7 +31,8 @@ pub(super) async fn add_away_times(cx: &Cx, status: &mut Status) {
     }
 }
 
-/// How long a node has been down. If the queried node has missed the beginning, it counts from its first sight of the absence.
+/// How long a node has been down. If the queried node has missed the beginning, it counts from its
+/// first sight of the absence.
 fn measure_absence(status: &Status, node: NodeId) -> Duration {
     let first_seen = || {
         let keys = status.first_seen.iter().filter(|((_, on, _), _)| *on == Some(node));

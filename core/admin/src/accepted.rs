@@ -25,10 +25,12 @@ const DIFFERENCES: ClusterSetting<Document> =
 pub(super) const PROBLEMS: ClusterSetting<Vec<(String, String)>> =
     ClusterSetting::new(SettingPrefix::AcceptedProblems, "accepted problems");
 
-/// Bounds that row. The oldest acceptance is forgotten first, and its problem is then reported again.
+/// Bounds that row. The oldest acceptance is forgotten first, and its problem is then reported
+/// again.
 const PROBLEMS_MAX: usize = 200;
 
-/// A problem that the operator accepts; see [`Problem::acceptable`](mews_cluster::problem::Problem::acceptable).
+/// A problem that the operator accepts; see
+/// [`Problem::acceptable`](mews_cluster::problem::Problem::acceptable).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Acceptance {
     pub problem: String,

@@ -21,8 +21,8 @@ impl std::fmt::Debug for Tokens {
 }
 
 impl Tokens {
-    /// `admin` permits everything except reading metrics, and `metrics` permits nothing else. Takes them as they are in
-    /// their files or in the configuration. An empty one is none.
+    /// `admin` permits everything except reading metrics, and `metrics` permits nothing else. Takes
+    /// them as they are in their files or in the configuration. An empty one is none.
     pub fn new(admin: Option<&str>, metrics: Option<&str>) -> Self {
         let hash = |token: Option<&str>| {
             let token = token.map(str::trim).filter(|token| !token.is_empty());
@@ -56,8 +56,8 @@ impl Tokens {
         matches_token(authorization, self.admin)
     }
 
-    /// Whether a request with this `Authorization` header may read metrics. Every request may, unless a token for them
-    /// is configured or required.
+    /// Whether a request with this `Authorization` header may read metrics. Every request may,
+    /// unless a token for them is configured or required.
     pub fn allows_metrics(&self, authorization: Option<&[u8]>) -> bool {
         let open = self.metrics.is_none() && !self.metrics_need_token;
         open || matches_token(authorization, self.metrics)
@@ -84,7 +84,8 @@ pub(super) fn hash_token(token: &[u8]) -> [u8; 32] {
     hash
 }
 
-/// The token of `Bearer TOKEN` (RFC 6750 §2.1). The name of the scheme is case-insensitive (RFC 9110 §11.1).
+/// The token of `Bearer TOKEN` (RFC 6750 §2.1). The name of the scheme is case-insensitive (RFC
+/// 9110 §11.1).
 pub(super) fn parse_bearer(header: &[u8]) -> Option<&[u8]> {
     let (scheme, token) = header.split_at_checked(7)?;
     scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())

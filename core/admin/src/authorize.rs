@@ -1,7 +1,8 @@
 //! Authorizes requests to the Admin API.
 //!
-//! The configuration's admin token permits every call, and its metrics token permits reading metrics. A token made by
-//! CreateAdminToken permits what its scope lists, until it expires. All other requests get 403, as in Garage.
+//! The configuration's admin token permits every call, and its metrics token permits reading
+//! metrics. A token made by CreateAdminToken permits what its scope lists, until it expires. All
+//! other requests get 403, as in Garage.
 
 pub(super) use mews_admin_api::call::{BACKUP_SCOPE, READ_OBJECTS};
 use mews_admin_api::{api::Refusal, call::Call};
@@ -76,7 +77,8 @@ impl AdminPrincipal {
         }
     }
 
-    /// The parent of a new session with this hash. Sessions share one, so that a link can be deleted after its use.
+    /// The parent of a new session with this hash. Sessions share one, so that a link can be
+    /// deleted after its use.
     pub(super) fn find_session_parent(
         &self,
         tokens: &Tokens,
@@ -130,8 +132,8 @@ pub(super) async fn authorize_request(
     Ok(AdminPrincipal::StoredToken(id.to_owned(), Box::new(row)))
 }
 
-/// Finds the token with this ID, if it covers `name` at this time. `is_proven` tells whether the request has proven that
-/// it knows the token.
+/// Finds the token with this ID, if it covers `name` at this time. `is_proven` tells whether the
+/// request has proven that it knows the token.
 pub(super) async fn verify_token(
     cx: &Cx,
     tokens: &Tokens,
@@ -205,7 +207,8 @@ fn invalid_token() -> AdminError {
         .with_refusal(Refusal::InvalidToken)
 }
 
-/// The row of a token, if the request has proven that it knows it and the token covers `name` at this time.
+/// The row of a token, if the request has proven that it knows it and the token covers `name` at
+/// this time.
 fn check_token_row(
     row: Option<AdminTokenRow>,
     is_proven: &impl Fn(&AdminTokenRow) -> bool,

@@ -57,7 +57,8 @@ pub(super) async fn list(cx: &Cx) -> Result<Vec<api::BackupResp>, AdminError> {
     Ok(describe_backups(&reports, cx.now().wall))
 }
 
-/// Whether a text may be part of a command that a problem suggests. A backtick would end that, and begin another one.
+/// Whether a text may be part of a command that a problem suggests. A backtick would end that, and
+/// begin another one.
 pub(super) fn is_quotable(text: &str) -> bool {
     (1..=ReportBackupRequest::NAME_MAX).contains(&text.len())
         && !text.contains(|c: char| c.is_control() || c == '`')
@@ -106,7 +107,8 @@ pub(super) async fn report(
         if before.as_ref().is_some_and(|before| !is_expected(&before.token)) {
             return Err(name_taken(&request.name));
         }
-        // A concurrent report that has replaced this one counts as the later one. Otherwise, they would undo each other.
+        // A concurrent report that has replaced this one counts as the later one. Otherwise, they
+        // would undo each other.
         if written.as_ref().is_none_or(|(at, _)| row.document.at <= *at) {
             let report = BackupReport { token: token.clone(), ..add_run(before, &request, now) };
             backup::REPORTS.set(row, Some(&report), now);
@@ -119,7 +121,8 @@ pub(super) async fn report(
     Ok(describe_backup(&request.name, &report, now))
 }
 
-/// The token to which a name belongs after a report. An administrator's run by hand does not take it from a timer.
+/// The token to which a name belongs after a report. An administrator's run by hand does not take
+/// it from a timer.
 async fn choose_token(
     cx: &Cx,
     principal: &AdminPrincipal,
@@ -194,7 +197,8 @@ pub(super) async fn edit_report(
     edited.map(drop).ok_or_else(|| domain::Error::Contended(name.to_owned()).into())
 }
 
-/// The status with the problems of overdue backups, and the reports. Reads this node's copy, so it needs no quorum.
+/// The status with the problems of overdue backups, and the reports. Reads this node's copy, so it
+/// needs no quorum.
 pub(super) async fn read_status_with_backups(
     cx: &Cx,
 ) -> Result<(Status, BackupReports), AdminError> {
@@ -259,7 +263,8 @@ fn shorten_failure(failure: &str) -> String {
     if letters.next().is_some() { kept + " […]" } else { kept }
 }
 
-/// A name as one word of a shell. A backup chooses its name, and an administrator may paste the command.
+/// A name as one word of a shell. A backup chooses its name, and an administrator may paste the
+/// command.
 fn quote_argument(name: &str) -> String {
     let end_of_options = if name.starts_with('-') { "-- " } else { "" };
     if name.chars().all(|c| c.is_alphanumeric() || "-_.,:/@+".contains(c)) {

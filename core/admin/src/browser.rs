@@ -1,11 +1,12 @@
 //! Protects paths that need no token from pages of other websites.
 //!
-//! A page can make a browser send requests to any host that its user reaches. It can read the response if CORS headers
-//! permit that, or if its own host name now resolves to this node (DNS rebinding).
+//! A page can make a browser send requests to any host that its user reaches. It can read the
+//! response if CORS headers permit that, or if its own host name now resolves to this node (DNS
+//! rebinding).
 //!
-//! Programs such as Prometheus, `curl` and proxies send none of the header fields that identify a browser, so they may
-//! use any host name. A browser may use an IP address, `localhost`, or a name together with a token, which no such page
-//! has.
+//! Programs such as Prometheus, `curl` and proxies send none of the header fields that identify a
+//! browser, so they may use any host name. A browser may use an IP address, `localhost`, or a name
+//! together with a token, which no such page has.
 
 use core::net::IpAddr;
 
@@ -13,7 +14,8 @@ use mews_http::{RequestHead, host};
 
 use crate::error::AdminError;
 
-/// Header fields that browsers send and pages cannot suppress. Every request of a browser has one of them.
+/// Header fields that browsers send and pages cannot suppress. Every request of a browser has one
+/// of them.
 const BROWSER_HEADERS: [&str; 3] = ["accept-language", "origin", "sec-fetch-site"];
 
 /// Refuses requests that the page of another website may have caused.

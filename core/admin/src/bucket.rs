@@ -310,8 +310,8 @@ fn check_no_rules(rules: Option<Vec<Value>>, what: &str) -> Result<(), AdminErro
     }
 }
 
-/// A creator has no stamp, so replicas could not agree on a later one. Its access key need not exist, because a second
-/// restore may bring the keys.
+/// A creator has no stamp, so replicas could not agree on a later one. Its access key need not
+/// exist, because a second restore may bring the keys.
 fn set_creator(bucket: &mut BucketRow, creator: &api::NewCreator) -> Result<(), AdminError> {
     let api::NewCreator { access_key_id, name } = creator;
     key::check_id(access_key_id).map_err(AdminError::invalid)?;
@@ -327,7 +327,8 @@ fn set_creator(bucket: &mut BucketRow, creator: &api::NewCreator) -> Result<(), 
     Ok(())
 }
 
-/// Refuses to replace settings that the sender has not read. An equal row passes, because it may be the call's own write.
+/// Refuses to replace settings that the sender has not read. An equal row passes, because it may be
+/// the call's own write.
 fn check_revision(
     read: Option<&str>,
     stored: &BucketRow,

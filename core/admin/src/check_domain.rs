@@ -1,4 +1,5 @@
-//! `/check`: whether a domain belongs to a bucket. A proxy asks this before it requests a certificate.
+//! `/check`: whether a domain belongs to a bucket. A proxy asks this before it requests a
+//! certificate.
 
 use mews_cluster::task::Cx;
 use mews_domain::site::{self, DomainOwner};

@@ -38,7 +38,8 @@ pub(super) async fn read_status(cx: &Cx) -> Status {
     status
 }
 
-/// The status once all changes until now are on disk, so that a crash after the response does not lose them.
+/// The status once all changes until now are on disk, so that a crash after the response does not
+/// lose them.
 pub(super) async fn wait_for_save(cx: &Cx) -> Result<Status, AdminError> {
     cx.note_progress(ChangeProgress::Applied);
     let begun = cx.now().mono;
@@ -64,7 +65,8 @@ pub(super) fn parse_node_id(text: &str) -> Result<NodeId, AdminError> {
     })
 }
 
-/// The answer of GetClusterStatus, after a check of the bucket policies, keys and tokens: one may just have been corrected.
+/// The answer of GetClusterStatus, after a check of the bucket policies, keys and tokens: one may
+/// just have been corrected.
 pub(super) async fn get_status_with_policies(
     cx: &Cx,
 ) -> Result<api::GetClusterStatusResponse, AdminError> {
@@ -81,7 +83,8 @@ pub(super) async fn get_status_with_policies(
     Ok(answer)
 }
 
-/// The `kind` of a node's problem in the API. It is the code, except for these four documented names.
+/// The `kind` of a node's problem in the API. It is the code, except for these four documented
+/// names.
 fn name_problem_kind(problem: &Problem) -> &str {
     let names = [
         (code::DATA_LOSS, "loss"),
@@ -155,7 +158,8 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
     answer
 }
 
-/// [`Availability`] counts no copy without a read quorum. In the degraded mode, one node is such a quorum.
+/// [`Availability`] counts no copy without a read quorum. In the degraded mode, one node is such a
+/// quorum.
 fn count_reachable_copies(status: &Status, availability: Availability) -> usize {
     if availability.with_read_quorum == availability.partitions {
         return availability.expected_copies;

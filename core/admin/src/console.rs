@@ -1,5 +1,5 @@
-//! The web console: static files, which use this API like any other client. They contain no secret, so they need no
-//! token.
+//! The web console: static files, which use this API like any other client. They contain no secret,
+//! so they need no token.
 
 use mews_domain::cors::EXPOSED_HEADERS;
 use mews_http::{RequestHead, ResponseHead};
@@ -7,8 +7,8 @@ use mews_http::{RequestHead, ResponseHead};
 /// The console uses relative URLs, so it works behind a proxy and below any path.
 const PATH: &str = "/console/";
 
-/// Nothing but the console's own scripts runs, and no text becomes markup: the names and contents of objects are chosen by
-/// their writers, and the page holds the operator's token.
+/// Nothing but the console's own scripts runs, and no text becomes markup: the names and contents
+/// of objects are chosen by their writers, and the page holds the operator's token.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
      img-src 'self' blob:; media-src 'self'; connect-src 'self'; base-uri 'none'; form-action \
      'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
@@ -82,7 +82,8 @@ files! {
     "zip.js" SCRIPT,
 }
 
-/// Answers requests for the console's files, and those for `/` and `/console`, which people type. `None` for all others.
+/// Answers requests for the console's files, and those for `/` and `/console`, which people type.
+/// `None` for all others.
 pub(super) fn serve_file(head: &RequestHead) -> Option<(ResponseHead, &'static str)> {
     if !matches!(head.method.as_str(), "GET" | "HEAD") {
         return None;

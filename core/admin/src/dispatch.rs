@@ -227,7 +227,8 @@ pub(super) async fn dispatch_call(
     })
 }
 
-/// The whole answer needs every access key, so many changes in a row would be quadratic without the minimal one.
+/// The whole answer needs every access key, so many changes in a row would be quadratic without the
+/// minimal one.
 async fn describe_changed(
     cx: &Cx,
     call: impl TypedCall<Answer = GetBucketInfoResponse>,

@@ -49,8 +49,8 @@ pub(super) async fn continue_layout(
     Ok(answer)
 }
 
-/// Also waits until the sides have joined. Before that, the yielding nodes count as gone, so the status would have no
-/// problem for their hand-over.
+/// Also waits until the sides have joined. Before that, the yielding nodes count as gone, so the
+/// status would have no problem for their hand-over.
 pub(super) async fn continue_and_wait(cx: &Cx, request: ContinueRequest) -> Result<(), AdminError> {
     let fork = cluster::read_status(cx).await.fork;
     let sides = fork.iter().flat_map(|fork| &fork.sides);

@@ -1,4 +1,5 @@
-//! The health of the cluster: what can be read and written, and whether all copies are known to exist.
+//! The health of the cluster: what can be read and written, and whether all copies are known to
+//! exist.
 
 mod message;
 mod neighbours;

@@ -1,4 +1,5 @@
-//! `AssignJoinedNode`: gives a new node its role, and applies it if that makes missing copies, replaces a node or adds a gateway.
+//! `AssignJoinedNode`: gives a new node its role, and applies it if that makes missing copies,
+//! replaces a node or adds a gateway.
 
 use mews_admin_api::{api::JoinedNodeRequest, node_names::NodeNames};
 use mews_base::{id::NodeId, level::FULL_STOP_ADVICE, shell, size::RoundSize};
@@ -35,8 +36,9 @@ pub(super) async fn assign_role(
     request: JoinedNodeRequest,
 ) -> Result<Vec<String>, AdminError> {
     let id = cluster::parse_node_id(&request.id)?;
-    // A node measures its disks and looks for the other nodes just after its start. Those without a role count, too:
-    // the second node of a cluster gets its role with the third, and the plan would take the first for their relay.
+    // A node measures its disks and looks for the other nodes just after its start. Those without a
+    // role count, too: the second node of a cluster gets its role with the third, and the plan
+    // would take the first for their relay.
     let is_ready = |status: &Status| {
         status.find_node(id).is_none_or(|it| it.disk.is_some() && status.reaches_all_nodes(id))
     };
@@ -115,7 +117,8 @@ fn choose_role(
     Role { zone, capacity, tags: role.tags }
 }
 
-/// Applies the layout that the join leads to, if there is one. Returns the lines that say what has happened.
+/// Applies the layout that the join leads to, if there is one. Returns the lines that say what has
+/// happened.
 async fn apply_join(
     cx: &Cx,
     newcomer: Newcomer,

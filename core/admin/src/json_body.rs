@@ -20,13 +20,14 @@ pub(super) fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminErr
 }
 
 fn parse_strict<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_json::Error> {
-    // The text itself is parsed first: that reports the position of a mistake, and detects duplicate fields.
+    // The text itself is parsed first: that reports the position of a mistake, and detects
+    // duplicate fields.
     serde_json::from_slice::<T>(body)?;
     T::deserialize(StrictValue(serde_json::from_slice(body)?))
 }
 
-/// A value whose structs must be objects. Otherwise, serde would also accept a list of a struct's fields in the order
-/// of the code, and no client may depend on that.
+/// A value whose structs must be objects. Otherwise, serde would also accept a list of a struct's
+/// fields in the order of the code, and no client may depend on that.
 struct StrictValue(Value);
 
 impl<'de> IntoDeserializer<'de, serde_json::Error> for StrictValue {

@@ -30,7 +30,8 @@ use crate::{error::AdminError, row};
 
 pub(super) const OBJECTS_PER_PAGE: usize = 500;
 
-/// How long a recovery waits for the restoration. The layout change waits for the request meanwhile.
+/// How long a recovery waits for the restoration. The layout change waits for the request
+/// meanwhile.
 const RESTORATION_WAIT: Duration = Duration::from_secs(8);
 
 pub async fn list_objects(
@@ -158,8 +159,8 @@ pub async fn describe_kept(
     lines
 }
 
-/// Waits a little for the restoration after the loss in layout `version`. So unless many objects are kept, it ends
-/// with the command.
+/// Waits a little for the restoration after the loss in layout `version`. So unless many objects
+/// are kept, it ends with the command.
 pub(super) async fn wait_for_restoration(cx: &Cx, lost: &[NodeId], version: u64) {
     let end = cx.now().mono.after(RESTORATION_WAIT);
     for node in list_survivors(cx.view(), lost) {

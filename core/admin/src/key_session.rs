@@ -1,8 +1,9 @@
 //! The console for the holder of an access key.
 //!
-//! The page signs each request with Signature V4, and the S3 API authenticates and authorizes it like any other. There
-//! is no token, and no session on a node. So the holder has exactly the permissions of the key, for as long as the key
-//! is valid, and the secret never leaves the browser.
+//! The page signs each request with Signature V4, and the S3 API authenticates and authorizes it
+//! like any other. There is no token, and no session on a node. So the holder has exactly the
+//! permissions of the key, for as long as the key is valid, and the secret never leaves the
+//! browser.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,8 @@ use crate::{error::AdminError, per_node, row};
 /// The host that the page signs. Proxies may change the real one, and it must not name a bucket.
 const SIGNED_HOST: &str = "console";
 
-/// Adds the usage to the description of a key. Only the list of buckets sends it, because counting waits for other nodes.
+/// Adds the usage to the description of a key. Only the list of buckets sends it, because counting
+/// waits for other nodes.
 const USAGE_HEADER: &str = "x-mews-usage";
 
 /// Whether a request claims a signature, and not a token or a ticket.
@@ -40,7 +42,8 @@ pub(super) fn is_signed(head: &RequestHead, authorization: Option<&[u8]>) -> boo
     }
 }
 
-/// Runs a request of the S3 API, whose `head` lacks host and authorization. `GET /` describes the key.
+/// Runs a request of the S3 API, whose `head` lacks host and authorization. `GET /` describes the
+/// key.
 pub(super) async fn handle_request(
     cx: &Cx,
     mut head: RequestHead,
@@ -75,8 +78,8 @@ pub(super) async fn handle_request(
     Ok(Response::full(200, description.to_string()).header("content-type", "application/json"))
 }
 
-/// The key's own grants, and the facts for signing. Without its prefixes, a key that may not list a whole bucket could
-/// not find its files.
+/// The key's own grants, and the facts for signing. Without its prefixes, a key that may not list a
+/// whole bucket could not find its files.
 async fn describe_key(cx: &Cx, key_id: &str, wants_usage: bool) -> Result<Value, AdminError> {
     let key = key::get(cx, key_id).await?;
     let rows = bucket::get_existing(cx, key::list_buckets(&key).into_iter().collect()).await?;

@@ -172,7 +172,8 @@ pub(super) async fn rotate_encryption_key(
             "not all nodes have saved the new key in time; see `mews status`",
         ));
     }
-    // No timeout may fail the call from here on: the operator needs the key, which is saved already.
+    // No timeout may fail the call from here on: the operator needs the key, which is saved
+    // already.
     control_trust(cx, TrustCommand::ActivateKey(key)).await?;
     let id = u64::from_be_bytes(EncryptionKey::new(key.0).id());
     let list_switched = |status: &Status| {

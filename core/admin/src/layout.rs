@@ -352,7 +352,8 @@ pub(super) async fn apply(
     let lineage = &status.lineage;
     let draft = lineage.check_can_apply(request.version).and_then(|()| lineage.draft());
     let mut draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
-    // Scripts rely on this call to apply whatever is staged, so an interruption is only a warning of the plan.
+    // Scripts rely on this call to apply whatever is staged, so an interruption is only a warning
+    // of the plan.
     status.review_draft(&mut draft);
     kept::check_offers_stay(&status, &draft.layout)?;
     let mut plan = apply_draft(cx, draft).await?;

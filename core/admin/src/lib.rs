@@ -1,8 +1,9 @@
-//! The Admin API: `/v2/<Call>` with the names, methods and JSON fields of Garage's API, so that its tools work here. A
-//! few calls are additions. [`mews_admin_api::call::Call`] lists all.
+//! The Admin API: `/v2/<Call>` with the names, methods and JSON fields of Garage's API, so that its
+//! tools work here. A few calls are additions. [`mews_admin_api::call::Call`] lists all.
 //!
-//! The node that receives a call about the cluster answers from its own knowledge. A call about nodes goes to those
-//! that its parameter `node` selects: `self`, `*`, or the prefix of an id; see `each`.
+//! The node that receives a call about the cluster answers from its own knowledge. A call about
+//! nodes goes to those that its parameter `node` selects: `self`, `*`, or the prefix of an id; see
+//! `each`.
 
 #![forbid(unsafe_code)]
 // Tests that match one variant mean all others, including future ones.

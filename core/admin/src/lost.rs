@@ -1,4 +1,5 @@
-//! `ListLostObjects`: the objects that no reachable node can serve, and the reasons why the list may be incomplete.
+//! `ListLostObjects`: the objects that no reachable node can serve, and the reasons why the list
+//! may be incomplete.
 
 use mews_admin_api::{
     api::{self, LostListRequest},
@@ -28,7 +29,8 @@ pub(super) async fn list_objects(
     let is_first = from.is_empty();
     let began = cx.now().mono;
     let page = lost::list_lost(cx, from).await?;
-    // Millions of objects may be lost, and the offers should at most double the time of their listing.
+    // Millions of objects may be lost, and the offers should at most double the time of their
+    // listing.
     let undo_time = if is_first || page.next.is_none() {
         undo::RESCUE_TIME
     } else {

@@ -26,7 +26,8 @@ pub(super) const PATH: &str = "/metrics";
 /// Effects that other nodes can perform. Each has metrics even before its first use.
 const RPC_ENDPOINTS: [&str; 6] = ["Read", "Commit", "StoreBlock", "LoadBlock", "Holds", "Ask"];
 
-/// The page for Prometheus. Its cost does not depend on the number of objects. `is_private`: it needs a token.
+/// The page for Prometheus. Its cost does not depend on the number of objects. `is_private`: it
+/// needs a token.
 pub(super) async fn get_page(cx: &Cx, is_private: bool) -> Result<String, AdminError> {
     let (status, backups) = backup::read_status_with_backups(cx).await?;
     let counts = Read::Count(Table::ALL.to_vec());
@@ -43,7 +44,8 @@ pub(super) async fn get_page(cx: &Cx, is_private: bool) -> Result<String, AdminE
     Ok(format_page(cx.view(), &status, &rows, &webhooks, &backups) + &buckets.unwrap_or_default())
 }
 
-/// `rows`: the number of rows in each table. `webhooks`: the number of waiting and of dropped events for each.
+/// `rows`: the number of rows in each table. `webhooks`: the number of waiting and of dropped
+/// events for each.
 pub(super) fn format_page(
     view: &View,
     status: &Status,

@@ -1,13 +1,16 @@
-//! Objects for the web console: requests of the S3 API below `/s3/BUCKET_ID`, authorized by a token instead of a
-//! signature. Requests that are signed with an access key name their bucket instead; see [`key_session`].
+//! Objects for the web console: requests of the S3 API below `/s3/BUCKET_ID`, authorized by a token
+//! instead of a signature. Requests that are signed with an access key name their bucket instead;
+//! see [`key_session`].
 //!
-//! The key is a query parameter, because browsers normalise paths such as `a/../b`. Browsers request images, videos and
-//! downloads without headers of the page, so these URLs carry a [`ticket`].
+//! The key is a query parameter, because browsers normalise paths such as `a/../b`. Browsers
+//! request images, videos and downloads without headers of the page, so these URLs carry a
+//! [`ticket`].
 //!
-//! Backups and restores use `/backup/BUCKET_ID` in the same way. There, only tokens count, and the bucket's policy does not.
+//! Backups and restores use `/backup/BUCKET_ID` in the same way. There, only tokens count, and the
+//! bucket's policy does not.
 //!
-//! The writers of a bucket choose the content of its objects. So no response may run as a page of this origin,
-//! where the operator's token is.
+//! The writers of a bucket choose the content of its objects. So no response may run as a page of
+//! this origin, where the operator's token is.
 
 use std::sync::Arc;
 
@@ -153,8 +156,8 @@ fn is_read(request: &Request) -> bool {
     matches!(request.op, Operation::GetObject | Operation::HeadObject)
 }
 
-/// The name that the scope of a token must contain. For settings of buckets, only `*` does: no other scope can contain the
-/// names of S3's operations.
+/// The name that the scope of a token must contain. For settings of buckets, only `*` does: no
+/// other scope can contain the names of S3's operations.
 fn required_scope(path: ObjectPath, request: &Request) -> &'static str {
     let op = request.op;
     if path == ObjectPath::Backup {

@@ -27,7 +27,8 @@ use crate::{
     undo, usage, warning, worker,
 };
 
-/// Makes the call on every node that `selector` names: `self` (the default), `*`, or the prefix of one id.
+/// Makes the call on every node that `selector` names: `self` (the default), `*`, or the prefix of
+/// one id.
 pub(super) async fn fan_out(
     cx: &Cx,
     call: NodeCall,
@@ -132,7 +133,8 @@ pub(super) async fn fan_out_to<T: DeserializeOwned>(
     Ok(api::PerNode { success, error: failed })
 }
 
-/// The answer of another node, or the text to show in its place. Nodes send each other no error codes.
+/// The answer of another node, or the text to show in its place. Nodes send each other no error
+/// codes.
 fn parse_reply<T: DeserializeOwned>(
     reply: Result<Result<String, String>, PeerError>,
 ) -> Result<T, String> {

@@ -5,14 +5,16 @@ use percent_encoding::percent_decode;
 
 use crate::error::AdminError;
 
-/// The most buckets or keys in a page, with about 2 kB of memory each. Each page scans the node's own tables.
+/// The most buckets or keys in a page, with about 2 kB of memory each. Each page scans the node's
+/// own tables.
 pub(super) const LIST_MAX: usize = 10_000;
 
-/// The default page of ListKeysInfo and ListBucketsInfo. Released clients take a page of another size for the last.
+/// The default page of ListKeysInfo and ListBucketsInfo. Released clients take a page of another
+/// size for the last.
 pub(super) const INFO_LIST_DEFAULT: usize = 1000;
 
-/// The parameters that a call takes, each at most once, and none empty. Anything else is an error: to ignore it would
-/// hide a mistake of the client.
+/// The parameters that a call takes, each at most once, and none empty. Anything else is an error:
+/// to ignore it would hide a mistake of the client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct AdminQuery(Vec<(String, String)>);
 
@@ -76,7 +78,8 @@ impl AdminQuery {
         }
     }
 
-    /// The page of a list that `offset` and `limit` select, with `default` entries if there is no `limit`.
+    /// The page of a list that `offset` and `limit` select, with `default` entries if there is no
+    /// `limit`.
     pub fn page(&self, default: usize) -> Result<Pagination, AdminError> {
         let number = |name: &str| {
             let number = self.get(name).map(|text| text.parse::<usize>());

@@ -1,5 +1,5 @@
-//! Converts rows to the records that backups store. The functions need no node, so they also serve for the rows of
-//! stopped ones.
+//! Converts rows to the records that backups store. The functions need no node, so they also serve
+//! for the rows of stopped ones.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +23,9 @@ use mews_store::table::{
 
 pub use mews_s3::list::versions::order_versions;
 
-/// The record of a bucket. `setting_rows` has its rows of `Table::Setting`, by their names. `keys` are access keys with
-/// their IDs; deleted ones, and those without access to the bucket, are skipped.
+/// The record of a bucket. `setting_rows` has its rows of `Table::Setting`, by their names. `keys`
+/// are access keys with their IDs; deleted ones, and those without access to the bucket, are
+/// skipped.
 ///
 /// # Errors
 /// If the document of a setting cannot be printed.
@@ -68,8 +69,8 @@ fn describe_grant(bucket: BucketId, key_id: &str, key: &AccessKeyRow) -> Option<
     is_granted.then(|| GrantRecord { access_key_id: key_id.to_owned(), ..grant })
 }
 
-/// The record of a version or a delete marker. `row` is one of [`order_versions`]: an object row alone may have an
-/// outdated lock.
+/// The record of a version or a delete marker. `row` is one of [`order_versions`]: an object row
+/// alone may have an outdated lock.
 pub fn describe_object(key: &[u8], row: &ObjectRow, bucket: &BucketRow) -> ObjectRecord {
     let version = ObjectRecord {
         key: String::from_utf8_lossy(key).into_owned(),

@@ -49,7 +49,8 @@ use crate::{
 /// The most buckets or versions in a page.
 pub(super) const PAGE_RECORDS_MAX: usize = 1000;
 
-/// A page ends with the record that reaches this size. The largest record of an object has some 100 KiB.
+/// A page ends with the record that reaches this size. The largest record of an object has some 100
+/// KiB.
 const PAGE_BYTES_MAX: usize = 3 << 20;
 
 /// The records of a page.
@@ -234,7 +235,8 @@ pub(super) async fn list_parts(
     let key = query.require("key")?;
     let version = Version::parse(query.require("versionId")?)
         .ok_or_else(|| AdminError::invalid("versionId: expected a version ID, or `null`"))?;
-    // A key in transit keeps its rows in the old shard for an hour, and the parts of a version never change.
+    // A key in transit keeps its rows in the old shard for an hour, and the parts of a version
+    // never change.
     let bucket = domain::bucket::get(cx, id).await?;
     let target = Target::of(id, &bucket, check_key_length("key", key)?);
     let stored = version::read(cx, &target, version, false).await?;

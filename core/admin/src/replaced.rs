@@ -1,7 +1,7 @@
 //! Keeps a node that was replaced some layouts ago from reappearing as "down".
 //!
-//! The lineage forgets that a node is gone together with the node's last layout. The list of peers keeps that node for
-//! an hour, in which further replacements can retire that layout.
+//! The lineage forgets that a node is gone together with the node's last layout. The list of peers
+//! keeps that node for an hour, in which further replacements can retire that layout.
 
 use mews_cluster::node::status::{NodeStatus, Status};
 

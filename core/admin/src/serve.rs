@@ -35,7 +35,8 @@ use crate::{
     typed_call::Answer,
 };
 
-/// The largest body. A role has some 200 bytes, and a body may have one for each of a thousand nodes.
+/// The largest body. A role has some 200 bytes, and a body may have one for each of a thousand
+/// nodes.
 const BODY_MAX: u32 = 1 << 20;
 
 /// The value of `Allow` and `Access-Control-Allow-Methods`.
@@ -139,8 +140,8 @@ fn allowed_methods(status: u16, path: &str) -> Option<&'static str> {
     })
 }
 
-/// The header fields of every response, and of answers to CORS preflight requests. Pages of other websites may only read
-/// answers to calls with a token, and the description of the calls.
+/// The header fields of every response, and of answers to CORS preflight requests. Pages of other
+/// websites may only read answers to calls with a token, and the description of the calls.
 pub(super) fn build_response_head(request: &RequestHead, status: u16, len: u64) -> ResponseHead {
     let path = request.path_and_query().0;
     let is_preflight = request.method == "OPTIONS";

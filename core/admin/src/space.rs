@@ -83,8 +83,8 @@ pub(super) fn describe_free_space(status: &Status) -> api::GetClusterStatisticsR
     }
 }
 
-/// The new data that fits once a plan's copies are made. `reusing` has its copies on its disks already. `None` if the stored
-/// bytes or the free space of a node are unknown.
+/// The new data that fits once a plan's copies are made. `reusing` has its copies on its disks
+/// already. `None` if the stored bytes or the free space of a node are unknown.
 pub(crate) fn estimate_room(
     status: &Status,
     plan: &LayoutPlan,

@@ -1,9 +1,9 @@
-//! Tickets: text in a URL that allows to read one object for some minutes. They are for requests to which a page cannot
-//! add a token: images, videos and downloads.
+//! Tickets: text in a URL that allows to read one object for some minutes. They are for requests to
+//! which a page cannot add a token: images, videos and downloads.
 //!
-//! A ticket consists of the ID of the token that has created it, the time until which it is valid, and an HMAC of both
-//! and its object. The HMAC's key is the hash of the token, which every node has. So a ticket is valid on every node,
-//! and ends with its token.
+//! A ticket consists of the ID of the token that has created it, the time until which it is valid,
+//! and an HMAC of both and its object. The HMAC's key is the hash of the token, which every node
+//! has. So a ticket is valid on every node, and ends with its token.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ use crate::{
     row,
 };
 
-/// Long enough to begin a download, or to watch the beginning of a video. A player that seeks later needs a new one.
+/// Long enough to begin a download, or to watch the beginning of a video. A player that seeks later
+/// needs a new one.
 const TICKET_LIFETIME: Duration = Duration::from_mins(10);
 
 /// The object that a ticket is for.

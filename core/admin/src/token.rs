@@ -1,8 +1,8 @@
 //! Calls about the tokens of this API: create, list, change, delete.
 //!
-//! A token consists of its id, a dot and a secret. The secret is returned once, when the token is created. Only a hash
-//! is stored. A client that may create or change tokens can get any scope. So a scope with either call grants full
-//! access, as in Garage.
+//! A token consists of its id, a dot and a secret. The secret is returned once, when the token is
+//! created. Only a hash is stored. A client that may create or change tokens can get any scope. So
+//! a scope with either call grants full access, as in Garage.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -166,7 +166,8 @@ pub(super) async fn get(
     Ok(describe_token(&id, &row, cx.now().wall))
 }
 
-/// The one token with this name. If there is none, the one whose id has this prefix or whose name contains this text.
+/// The one token with this name. If there is none, the one whose id has this prefix or whose name
+/// contains this text.
 fn search_token(
     rows: Vec<(String, AdminTokenRow)>,
     pattern: &str,
@@ -231,7 +232,8 @@ pub(super) async fn create(
         scope: Lww { at, value: parsed.scope.unwrap_or(Scope::All) },
     };
     match write_token(cx, &id, &row, true).await {
-        // The console is needed most without a quorum. A session grants no more than its parent, and ends with it.
+        // The console is needed most without a quorum. A session grants no more than its parent,
+        // and ends with it.
         Err(error) if error.status == 503 && row.parent.is_some() && trusts_own_rows(cx.view()) => {
             write_token_locally(cx, &id, &row).await?;
         }
@@ -265,7 +267,8 @@ pub(super) async fn delete(
 ) -> Result<api::Nothing, AdminError> {
     let id = query.require("id")?;
     let deleted = delete_everywhere(cx, id).await;
-    // Without a quorum, the call fails. A used link or a closed session must still end at this node.
+    // Without a quorum, the call fails. A used link or a closed session must still end at this
+    // node.
     if deleted.as_ref().is_err_and(|error| error.status == 503)
         && principal.token_id() == Some(id)
         && let Some(row) = read_row(cx, id, RowSource::Local).await?

@@ -150,8 +150,8 @@ fn describe_entry(entry: TraceEntry, node: &str, node_name: &str) -> TracedReque
     }
 }
 
-/// Keeps the newest requests. Up to half of the places go to the last failure of each known key and cause, which a
-/// flood would otherwise hide.
+/// Keeps the newest requests. Up to half of the places go to the last failure of each known key and
+/// cause, which a flood would otherwise hide.
 fn shorten_list(list: &mut ListRequestsResponse, limit: usize) {
     let mut causes = BTreeSet::new();
     let mut kept = BTreeSet::new();

@@ -1,4 +1,5 @@
-//! Ties each handler to the types in the table of calls. Only the call itself can parse its body and encode its answer.
+//! Ties each handler to the types in the table of calls. Only the call itself can parse its body
+//! and encode its answer.
 
 use mews_admin_api::{
     api::{GetBucketInfoResponse, PerNode},

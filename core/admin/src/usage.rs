@@ -66,8 +66,8 @@ async fn sum_counters(cx: &Cx) -> Result<CounterRow, AdminError> {
     Ok(sum)
 }
 
-/// Bytes in the cluster, without replication. Extrapolates from the nodes that respond, assuming partitions of equal
-/// size. `None` if there is no layout, or none of its nodes responds.
+/// Bytes in the cluster, without replication. Extrapolates from the nodes that respond, assuming
+/// partitions of equal size. `None` if there is no layout, or none of its nodes responds.
 pub(super) async fn estimate_cluster_bytes(
     cx: &Cx,
     status: &Status,

@@ -1,4 +1,5 @@
-//! Warnings that do not end by themselves: the objects that a node holds back, and the operator's answers.
+//! Warnings that do not end by themselves: the objects that a node holds back, and the operator's
+//! answers.
 
 use mews_admin_api::api::{self, Confirmation, HeldListRequest, HeldObstacle, Warning};
 use mews_cluster::task::Cx;

@@ -7,7 +7,8 @@ use mews_store::table::access::{RedirectAll, RoutingRule, Website};
 
 use crate::error::AdminError;
 
-/// The default status of a rule. S3 uses 301, which browsers cache for ever. Clients of this API expect 302.
+/// The default status of a rule. S3 uses 301, which browsers cache for ever. Clients of this API
+/// expect 302.
 const DEFAULT_REDIRECT_STATUS: u16 = 302;
 
 /// A parsed [`WebsiteAccess`].
@@ -55,7 +56,8 @@ pub(super) fn parse_access(access: WebsiteAccess) -> Result<WebsiteChange, Admin
 }
 
 impl WebsiteChange {
-    /// The new website of a bucket that has `stored`. `default` is the index document if none is named.
+    /// The new website of a bucket that has `stored`. `default` is the index document if none is
+    /// named.
     pub(super) fn apply(
         &self,
         stored: Option<&Website>,

@@ -72,7 +72,8 @@ async fn control_scrub(
     Ok(api::Nothing)
 }
 
-/// Publishes the rows that this node holds back: the other nodes get them, even if they may have been deleted there.
+/// Publishes the rows that this node holds back: the other nodes get them, even if they may have
+/// been deleted there.
 async fn hand_over_rows(cx: &Cx, request: &RepairRequest) -> Result<api::Nothing, AdminError> {
     if request.cancel || request.pause_secs.is_some() {
         return Err(AdminError::invalid("the repair handOver supports only start"));
@@ -293,7 +294,8 @@ pub(super) async fn list(
         (!filter.busy_only || worker.state == api::WorkerStateResp::Busy)
             && (!filter.error_only || worker.consecutive_errors != 0)
     };
-    // Numbered before filtering, so that a job has the same number in every list until a repair begins.
+    // Numbered before filtering, so that a job has the same number in every list until a repair
+    // begins.
     let numbered =
         jobs.chain(repairs).zip(1..).map(|(worker, id)| api::WorkerInfoResp { id, ..worker });
     Ok(numbered.filter(wanted).collect())
@@ -350,7 +352,8 @@ pub(super) async fn set_variable(
     })
 }
 
-/// Keeps a value that was set for all nodes, for those that have `failed` and those that join later.
+/// Keeps a value that was set for all nodes, for those that have `failed` and those that join
+/// later.
 pub(super) async fn share_variable(
     cx: &Cx,
     request: SetVariableRequest,
@@ -400,7 +403,8 @@ fn describe_resync(resync: &FetchProgress) -> Option<String> {
     })
 }
 
-/// The number of events queued on this node, and a line for each webhook with queued events or failures.
+/// The number of events queued on this node, and a line for each webhook with queued events or
+/// failures.
 async fn describe_webhooks(cx: &Cx) -> Result<(u64, Vec<String>), PeerError> {
     let mut all = 0;
     let mut lines = Vec::new();

@@ -106,7 +106,8 @@ mod tests {
 
     use super::*;
 
-    /// The advice and the plan for a cluster with one node for each letter, which is its zone. Capitals are gateways.
+    /// The advice and the plan for a cluster with one node for each letter, which is its zone.
+    /// Capitals are gateways.
     fn advise_on(
         zones: &str,
         primary: Option<&str>,

@@ -29,7 +29,8 @@ impl Backoff {
         self.first.saturating_mul(self.factor.saturating_pow(retry)).min(self.max)
     }
 
-    /// A random multiple of the first delay, up to [`Self::delay`], so that rivals retry at different times.
+    /// A random multiple of the first delay, up to [`Self::delay`], so that rivals retry at
+    /// different times.
     pub fn random_delay(self, retry: u32, [random]: [u8; 1]) -> Duration {
         let multiples = self.delay(retry).as_nanos() / self.first.as_nanos().max(1);
         self.first * (1 + u32::from(random) % multiples.clamp(1, 256) as u32)

@@ -105,8 +105,8 @@ impl Algorithm {
         }
     }
 
-    /// Whether multipart uploads may request this scope. CRC-64/NVME always covers the full object. Hashes cannot be
-    /// combined, so they are always composite.
+    /// Whether multipart uploads may request this scope. CRC-64/NVME always covers the full object.
+    /// Hashes cannot be combined, so they are always composite.
     pub fn allows_scope(self, scope: Scope) -> bool {
         matches!(self, Self::Crc32 | Self::Crc32c) || scope == self.default_scope()
     }
@@ -166,7 +166,8 @@ pub struct Checksum {
     /// Big-endian, not in Base64.
     #[serde(rename = "v", with = "serde_bytes")]
     pub value: Vec<u8>,
-    /// Whether the value is encrypted with the client's key of its object. It would reveal the content otherwise.
+    /// Whether the value is encrypted with the client's key of its object. It would reveal the
+    /// content otherwise.
     #[serde(rename = "e", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_encrypted: bool,
 }
@@ -176,7 +177,8 @@ impl Checksum {
         Self { algorithm, scope, value, is_encrypted: false }
     }
 
-    /// The value in Base64, as in headers and documents. A composite one of `parts` parts ends with their number.
+    /// The value in Base64, as in headers and documents. A composite one of `parts` parts ends with
+    /// their number.
     pub fn to_base64(&self, parts: Option<u16>) -> String {
         let value = STANDARD.encode(&self.value);
         match (self.scope, parts) {

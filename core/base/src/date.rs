@@ -21,7 +21,8 @@ pub fn to_iso8601(at: Timestamp) -> String {
     text
 }
 
-/// Rounds down. Documents show times of objects, uploads and buckets this way, so that they equal those in headers.
+/// Rounds down. Documents show times of objects, uploads and buckets this way, so that they equal
+/// those in headers.
 pub fn round_to_second(at: Timestamp) -> Timestamp {
     Timestamp(at.seconds() * 1000)
 }
@@ -55,7 +56,8 @@ fn iso8601_bytes(at: Timestamp) -> [u8; 24] {
     date
 }
 
-/// For HTTP headers (RFC 9110, 5.6.7): `Mon, 12 Oct 2009 17:50:30 GMT`. Rounded down to whole seconds.
+/// For HTTP headers (RFC 9110, 5.6.7): `Mon, 12 Oct 2009 17:50:30 GMT`. Rounded down to whole
+/// seconds.
 pub fn to_http(at: Timestamp) -> String {
     httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(at.0.min(MAX_MILLIS) / 1000))
 }
@@ -74,7 +76,8 @@ pub fn parse_http(text: &[u8]) -> Option<Timestamp> {
     Some(Timestamp(since.as_secs().checked_mul(1000)?))
 }
 
-/// Like [`parse_http`], but also accepts the zones of RFC 5322, such as `+0100`, and `UTC`, which Go writes.
+/// Like [`parse_http`], but also accepts the zones of RFC 5322, such as `+0100`, and `UTC`, which
+/// Go writes.
 pub fn parse_mail(text: &[u8]) -> Option<Timestamp> {
     if let Some(start) = text.strip_suffix(b"UTC") {
         return parse_http(&[start, b"GMT"].concat());

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::table::Table;
 
-/// The text of an error, followed by those of its causes. Some libraries give the reason only there.
+/// The text of an error, followed by those of its causes. Some libraries give the reason only
+/// there.
 pub fn describe_with_causes(error: impl std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| cause.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
@@ -35,11 +36,12 @@ pub enum PeerError {
     /// Too many requests are queued to it or in progress there.
     #[error("node is busy")]
     Busy,
-    /// The sender's layout is older than any in force there. The sender must receive the newer one first.
+    /// The sender's layout is older than any in force there. The sender must receive the newer one
+    /// first.
     #[error("the cluster layout changed")]
     Outdated,
-    /// It is still fetching rows that its database has lost or never had. So it cannot tell whether a missing row
-    /// exists.
+    /// It is still fetching rows that its database has lost or never had. So it cannot tell whether
+    /// a missing row exists.
     #[error("node is still syncing")]
     Syncing,
     /// Its response or the request does not decode: an incompatible release, or damage.
@@ -58,7 +60,8 @@ pub enum PeerError {
     /// Its disk failed. The text is the operating system's.
     #[error("disk error: {0}")]
     Disk(String),
-    /// The disk of its database has only its reserve left: it accepts only requests that free space.
+    /// The disk of its database has only its reserve left: it accepts only requests that free
+    /// space.
     #[error("the disk of metadata_dir is full, except for the reserve")]
     MetadataFull,
 }

@@ -54,7 +54,8 @@ byte_id!(
     shows 4
 );
 byte_id!(
-    /// A cluster: chosen at random when its first layout is applied, so that clusters are never confused.
+    /// A cluster: chosen at random when its first layout is applied, so that clusters are never
+    /// confused.
     ClusterId,
     16,
     shows 4
@@ -72,8 +73,9 @@ byte_id!(
     shows 4
 );
 byte_id!(
-    /// One version of an object, one upload or one part: a [`Stamp`] in big-endian order, then 8 random bytes. So ids
-    /// sort by (timestamp, id), the order that decides between concurrent writers of one key.
+    /// One version of an object, one upload or one part: a [`Stamp`] in big-endian order, then 8
+    /// random bytes. So ids sort by (timestamp, id), the order that decides between concurrent
+    /// writers of one key.
     VersionId,
     16,
     shows 10
@@ -129,7 +131,8 @@ impl Hash {
     }
 }
 
-/// An access key or an admin token, among which a node shares its capacity. The default stands for all anonymous clients.
+/// An access key or an admin token, among which a node shares its capacity. The default stands for
+/// all anonymous clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tenant(u64);
 
@@ -152,7 +155,8 @@ impl VersionId {
         Self(id)
     }
 
-    /// An id directly after this one, at the same time. It is unique because of some random bits of `other`.
+    /// An id directly after this one, at the same time. It is unique because of some random bits of
+    /// `other`.
     #[must_use]
     pub fn next(self, other: Self) -> Self {
         let step = 1 + u128::from_be_bytes(other.0) % (1 << 48);
@@ -167,8 +171,9 @@ impl VersionId {
     }
 }
 
-/// A position on the placement ring: the first 16 bits of a hash. A layout of 2ⁿ partitions gives a partition the
-/// positions that share their first n bits. So a partition's rows are one contiguous range of every sharded table.
+/// A position on the placement ring: the first 16 bits of a hash. A layout of 2ⁿ partitions gives a
+/// partition the positions that share their first n bits. So a partition's rows are one contiguous
+/// range of every sharded table.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -176,11 +181,12 @@ impl VersionId {
 pub struct Position(pub u16);
 
 impl Position {
-    /// Set in a shard number, it selects the shard's version rows. They have the same position as the shard.
+    /// Set in a shard number, it selects the shard's version rows. They have the same position as
+    /// the shard.
     pub const VERSIONS_FLAG: u16 = 1 << 15;
 
-    /// Shards from this number on are those of resharded buckets. They are spread evenly: each 256 of them have one in
-    /// every partition.
+    /// Shards from this number on are those of resharded buckets. They are spread evenly: each 256
+    /// of them have one in every partition.
     pub const FIRST_EVEN_SHARD: u16 = 256;
 
     /// The position of an index shard of a bucket, and of all rows of its keys.

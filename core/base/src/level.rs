@@ -1,10 +1,11 @@
 //! Compatibility levels: the messages, rows and calls that the nodes of a release support.
 //!
-//! A cluster has the lowest level of its nodes. A node sends and stores an item only once the cluster has its level,
-//! and understands all items up to its own level at any time.
+//! A cluster has the lowest level of its nodes. A node sends and stores an item only once the
+//! cluster has its level, and understands all items up to its own level at any time.
 //!
-//! Code asks for a [`Feature`]. `testdata/encodings/level-N.txt` list the fields, tables and calls of the two levels. A test
-//! fails for one that is in no list, and the simulator fails if one reaches a node of a lower level.
+//! Code asks for a [`Feature`]. `testdata/encodings/level-N.txt` list the fields, tables and calls
+//! of the two levels. A test fails for one that is in no list, and the simulator fails if one
+//! reaches a node of a lower level.
 
 #[cfg(feature = "testing")]
 pub mod items;

@@ -1,6 +1,7 @@
 //! Enums whose variants have names in commands, metrics or stored keys.
 
-/// Defines an enum together with the list and the names of its variants, so that neither can miss a new one.
+/// Defines an enum together with the list and the names of its variants, so that neither can miss a
+/// new one.
 #[macro_export]
 macro_rules! named_enum {
     ($(#[$meta:meta])* pub enum $type:ident { $($(#[$attr:meta])* $variant:ident = $name:literal,)* }) => {

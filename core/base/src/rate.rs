@@ -2,7 +2,8 @@
 
 use crate::size;
 
-/// Parses a rate such as `5Mbit`, `800 kbit/s`, `1.5 Mbps` or `2 MiB/s`. `5MB` and `5M` are refused as ambiguous.
+/// Parses a rate such as `5Mbit`, `800 kbit/s`, `1.5 Mbps` or `2 MiB/s`. `5MB` and `5M` are refused
+/// as ambiguous.
 pub fn parse(text: &str) -> Option<u64> {
     // A capital B stands for bytes, in which transfers print their progress.
     if let Some(bytes) = text.trim().strip_suffix("B/s") {

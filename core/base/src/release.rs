@@ -21,7 +21,8 @@ pub struct Build<'a> {
     pub version: &'a str,
     /// `None` if the program was built without Git.
     pub commit: Option<&'a str>,
-    /// The README's quick start is unoptimised: it compiles much sooner, and runs several times slower.
+    /// The README's quick start is unoptimised: it compiles much sooner, and runs several times
+    /// slower.
     pub is_unoptimised: bool,
 }
 

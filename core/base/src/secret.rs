@@ -48,7 +48,8 @@ fn ends_with_token_id(text: &str) -> bool {
     digits.take(TOKEN_ID_LEN).filter(u8::is_ascii_hexdigit).count() == TOKEN_ID_LEN
 }
 
-/// Hides invitations and admin tokens. Nothing else has their forms, so this suits any line of the log.
+/// Hides invitations and admin tokens. Nothing else has their forms, so this suits any line of the
+/// log.
 pub fn hide_tokens(text: &str) -> String {
     replace_runs(text, is_url_safe, |before, run| {
         if run.len() == TOKEN_SECRET_LEN && ends_with_token_id(before) {
@@ -66,7 +67,8 @@ fn looks_random(run: &str) -> bool {
     counts.iter().all(|count| count * 6 > run.len())
 }
 
-/// Also hides all else that looks like a generated secret: long base64, and long hexadecimal numbers but the known IDs.
+/// Also hides all else that looks like a generated secret: long base64, and long hexadecimal
+/// numbers but the known IDs.
 pub fn hide_secrets(text: &str, is_known_id: impl Fn(&str) -> bool) -> String {
     let hide_base64 = |_: &str, run: &str| looks_random(run).then(|| HIDDEN.to_owned());
     let shorten_number =

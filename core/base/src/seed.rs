@@ -1,7 +1,7 @@
 //! Randomness as an argument: one seed at the start, from which everything else derives.
 
-/// A deterministic source of random bytes: the extendable output of BLAKE3 keyed with a seed. Sufficient for ids and
-/// for choices. The shell makes keys from the operating system's randomness.
+/// A deterministic source of random bytes: the extendable output of BLAKE3 keyed with a seed.
+/// Sufficient for ids and for choices. The shell makes keys from the operating system's randomness.
 #[derive(Clone, Debug)]
 pub struct Seed {
     key: [u8; 32],

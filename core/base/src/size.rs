@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-/// The largest block, in plain bytes. It bounds `block_size` in the configuration, and the memory that a reader
-/// allocates because of a frame's header.
+/// The largest block, in plain bytes. It bounds `block_size` in the configuration, and the memory
+/// that a reader allocates because of a frame's header.
 pub const BLOCK_MAX: u32 = 64 << 20;
 
 /// Prefixes and their exponents: of 1024 if an `i` follows, else of 1000, as disks are sold.
@@ -43,14 +43,15 @@ fn parse_unit(unit: &str) -> Option<u64> {
     Some(base.pow(*power))
 }
 
-/// The fraction of the factor given by these digits. It is rounded up, because printing rounds down: `1.8TiB` must not
-/// come back as `1.7 TiB`.
+/// The fraction of the factor given by these digits. It is rounded up, because printing rounds
+/// down: `1.8TiB` must not come back as `1.7 TiB`.
 fn scale_decimals(decimals: &str, factor: u64) -> u64 {
     // Each sum is at most ten times the factor, which fits even for EiB.
     decimals.bytes().rfold(0, |rest, digit| (u64::from(digit - b'0') * factor + rest).div_ceil(10))
 }
 
-/// A number of bytes, for people: three digits and a binary unit. Rounded down, so that no capacity is overstated.
+/// A number of bytes, for people: three digits and a binary unit. Rounded down, so that no capacity
+/// is overstated.
 pub struct BinarySize(pub u64);
 
 impl fmt::Display for BinarySize {
@@ -69,7 +70,8 @@ impl fmt::Display for BinarySize {
     }
 }
 
-/// A size that an operator has chosen, in the unit that was probably given: `20 GB` or `512 GiB`, and not `18.6 GiB`.
+/// A size that an operator has chosen, in the unit that was probably given: `20 GB` or `512 GiB`,
+/// and not `18.6 GiB`.
 pub struct RoundSize(pub u64);
 
 impl fmt::Display for RoundSize {

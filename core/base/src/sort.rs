@@ -2,7 +2,8 @@
 
 use std::cmp::Ordering;
 
-/// Sorts like [`slice::sort_by_key`], but with an allocation and indirect calls. So it is not for long lists in a request.
+/// Sorts like [`slice::sort_by_key`], but with an allocation and indirect calls. So it is not for
+/// long lists in a request.
 pub fn by_key<T, K: Ord>(items: &mut [T], key: impl Fn(&T) -> K) {
     if items.len() < 2 {
         return;

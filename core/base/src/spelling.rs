@@ -7,7 +7,8 @@ pub fn find_nearest<'a>(known: impl IntoIterator<Item = &'a str>, word: &str) ->
     known.into_iter().min_by_key(|known| edit_distance(known, word))
 }
 
-/// Like [`find_nearest`], but only if at most a third of the letters differ. Otherwise a suggestion would not help.
+/// Like [`find_nearest`], but only if at most a third of the letters differ. Otherwise a suggestion
+/// would not help.
 pub fn find_suggestion<'a>(
     known: impl IntoIterator<Item = &'a str>,
     word: &str,
@@ -15,7 +16,8 @@ pub fn find_suggestion<'a>(
     find_nearest(known, word).filter(|known| edit_distance(known, word) <= known.len().max(3) / 3)
 }
 
-/// The number of letters to insert, delete or change to get from one to the other (Levenshtein, 1966).
+/// The number of letters to insert, delete or change to get from one to the other (Levenshtein,
+/// 1966).
 fn edit_distance(one: &str, other: &str) -> usize {
     let other = other.as_bytes();
     let mut row: Vec<usize> = (0..=other.len()).collect();

@@ -1,6 +1,7 @@
 //! Decides whether one `syncfs` of Linux may replace the syncs of many files.
 
-/// The values of `f_type` for ext4, XFS, btrfs and F2FS, from statfs(2). Others may ignore the call, as FUSE does.
+/// The values of `f_type` for ext4, XFS, btrfs and F2FS, from statfs(2). Others may ignore the
+/// call, as FUSE does.
 const FILE_SYSTEMS: [i128; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
 
 /// `magic` is the `f_type` of the file system, and `release` that of the kernel.

@@ -70,7 +70,8 @@ tables! {
     OpenUpload = "open_upload",
     /// Full copy: a setting of the cluster, or one of a bucket that object requests do not need.
     Setting = "setting",
-    /// Local: what this replica has promised and accepted for conditional writes of a key. Nearly always empty.
+    /// Local: what this replica has promised and accepted for conditional writes of a key. Nearly
+    /// always empty.
     Claim = "claim",
     /// Local: events that wait for their delivery to a webhook.
     Event = "event",
@@ -78,7 +79,8 @@ tables! {
     Delivered = "delivered",
 }
 
-/// Encodes as its number. The name of the type is not encoded: by it, the simulator finds the tables in a message.
+/// Encodes as its number. The name of the type is not encoded: by it, the simulator finds the
+/// tables in a message.
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_newtype_struct("Table", &u8::from(*self))

@@ -1,7 +1,7 @@
 //! Text files as editors and shells save them.
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark, which `>` of Windows PowerShell writes. Removes the mark, and
-/// those of UTF-8 files that were joined with `cat`.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which `>` of Windows PowerShell writes. Removes
+/// the mark, and those of UTF-8 files that were joined with `cat`.
 pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     let text = match bytes {
         [0xFF, 0xFE, ..] => String::from_utf16le(bytes).ok(),
@@ -12,7 +12,8 @@ pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect())
 }
 
-/// Like [`decode`], but leaves other encodings to the parser. PEM, for example, allows any bytes in comments.
+/// Like [`decode`], but leaves other encodings to the parser. PEM, for example, allows any bytes in
+/// comments.
 pub fn normalize(bytes: &[u8]) -> Vec<u8> {
     decode(bytes).map_or_else(|_| bytes.to_vec(), String::into_bytes)
 }

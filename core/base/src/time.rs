@@ -1,7 +1,7 @@
 //! Time as values from the shell: the core never reads a clock.
 //!
-//! `std::time::Instant` cannot be built from a number or written to a trace, so the core has two types of its own:
-//! [`Instant`] for durations and timeouts, [`Timestamp`] for dates.
+//! `std::time::Instant` cannot be built from a number or written to a trace, so the core has two
+//! types of its own: [`Instant`] for durations and timeouts, [`Timestamp`] for dates.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ impl Instant {
 #[serde(transparent)]
 pub struct Timestamp(pub u64);
 
-/// A stored time may be this far ahead of a clock without being wrong: clocks differ, and are corrected in small steps.
+/// A stored time may be this far ahead of a clock without being wrong: clocks differ, and are
+/// corrected in small steps.
 const CLOCK_SLACK: Duration = Duration::from_mins(15);
 
 /// The beginning of 2020, which is earlier than every release.
@@ -57,8 +58,8 @@ impl Timestamp {
         self > now.after(CLOCK_SLACK)
     }
 
-    /// Whether to keep waiting for this stored time, which was at most `wait_max` away when it was stored. A time that is
-    /// further away is from a wrong clock, and counts as reached.
+    /// Whether to keep waiting for this stored time, which was at most `wait_max` away when it was
+    /// stored. A time that is further away is from a wrong clock, and counts as reached.
     pub fn is_pending(self, now: Self, wait_max: Duration) -> bool {
         now < self && !self.is_ahead_of(now.after(wait_max))
     }
@@ -81,10 +82,11 @@ pub struct Now {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reason(pub &'static str);
 
-/// A hybrid logical clock reading (Kulkarni et al., 2014): 48 bits of milliseconds, 16 bits of counter.
+/// A hybrid logical clock reading (Kulkarni et al., 2014): 48 bits of milliseconds, 16 bits of
+/// counter.
 ///
-/// It follows the wall clock. Yet a writer that has seen a stamp can always make a greater one, however much the clocks
-/// of the two machines differ.
+/// It follows the wall clock. Yet a writer that has seen a stamp can always make a greater one,
+/// however much the clocks of the two machines differ.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

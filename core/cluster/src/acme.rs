@@ -1,5 +1,6 @@
-//! TLS certificates by ACME (RFC 8555), as the core and the host see them. The core decides what to order and when. The
-//! host talks to the authority, because each of its messages needs a signature with random numbers.
+//! TLS certificates by ACME (RFC 8555), as the core and the host see them. The core decides what to
+//! order and when. The host talks to the authority, because each of its messages needs a signature
+//! with random numbers.
 
 use std::{fmt, time::Duration};
 
@@ -26,7 +27,8 @@ pub struct Authority {
     pub domains: Vec<String>,
 }
 
-/// External account binding: the operator's customer account at the authority, which the cluster's account is tied to.
+/// External account binding: the operator's customer account at the authority, which the cluster's
+/// account is tied to.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ExternalAccount {
     pub id: String,
@@ -148,7 +150,8 @@ pub struct Certificate {
 pub struct Issuance {
     pub directory: String,
     pub obtained: Timestamp,
-    /// When this authority issued the domain's first certificate. Renewals do not count towards its weekly limit.
+    /// When this authority issued the domain's first certificate. Renewals do not count towards its
+    /// weekly limit.
     pub first_obtained: Timestamp,
 }
 

@@ -7,7 +7,8 @@ use std::fmt;
 pub enum Delivery {
     /// A POST, or without a body a GET. The host follows no redirect.
     Http { url: String, headers: Vec<(&'static str, String)>, body: Option<String> },
-    /// A program and its arguments, only ever from the node's configuration. Its success counts as the status 200.
+    /// A program and its arguments, only ever from the node's configuration. Its success counts as
+    /// the status 200.
     Command { words: Vec<String>, title: String, text: String },
 }
 

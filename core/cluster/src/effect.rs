@@ -1,7 +1,7 @@
 //! The contract between tasks and the host: [`Effect`]s and their [`Completion`]s.
 //!
-//! Both are plain data. The host and the simulator perform the same effects, and neither knows what the core does next.
-//! The core never looks at the bytes of objects: they pass as [`Payload`]s.
+//! Both are plain data. The host and the simulator perform the same effects, and neither knows what
+//! the core does next. The core never looks at the bytes of objects: they pass as [`Payload`]s.
 
 use std::time::Duration;
 
@@ -45,54 +45,62 @@ pub use mews_base::error::PeerError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EffectId(pub u64);
 
-/// Work for the host, grouped by who performs it. Each effect names the [`Completion`] that answers it.
+/// Work for the host, grouped by who performs it. Each effect names the [`Completion`] that answers
+/// it.
 #[derive(Debug)]
 pub enum Effect {
-    /// The named node performs it: the own node, or another one by a [call](crate::rpc::build_call).
+    /// The named node performs it: the own node, or another one by a
+    /// [call](crate::rpc::build_call).
     At(NodeId, PeerEffect),
     /// The own node performs it.
     Local(LocalEffect),
-    /// The connection of the task's client performs it. Jobs and the requests of peers have no client.
+    /// The connection of the task's client performs it. Jobs and the requests of peers have no
+    /// client.
     Client(ClientEffect),
     /// Memory for a block that the task loads next, from any node → [`Completion::Leased`].
     Lease(LeaseRequest),
-    /// How long the task has waited for others since its last report, for [`Node::record_waits`](crate::node::Node::record_waits).
-    /// No completion.
+    /// How long the task has waited for others since its last report, for
+    /// [`Node::record_waits`](crate::node::Node::record_waits). No completion.
     Waited(Waits),
     /// Append an entry to the own node's [history](crate::history). No completion.
     Record(Record),
-    /// The task no longer waits for this effect. The host may abandon or complete it; the task ignores the completion.
+    /// The task no longer waits for this effect. The host may abandon or complete it; the task
+    /// ignores the completion.
     Cancel(EffectId),
 }
 
 /// An effect that any node can perform.
 #[derive(Debug)]
 pub enum PeerEffect {
-    /// Read from a node's database → [`Completion::Read`]. On the own node, this reads a snapshot at once.
+    /// Read from a node's database → [`Completion::Read`]. On the own node, this reads a snapshot
+    /// at once.
     Read(Read),
-    /// Read from one of a node's snapshots → [`Completion::Read`]. Fails with [`PeerError::Missing`] if that is gone.
+    /// Read from one of a node's snapshots → [`Completion::Read`]. Fails with
+    /// [`PeerError::Missing`] if that is gone.
     ReadSnapshot { id: SnapshotId, read: Read },
     /// Change a node's database → [`Completion::Committed`], once durable there.
     Commit(Batch),
-    /// Store a block on a node's disk, then commit the rows that refer to it → [`Completion::Committed`]. The file is
-    /// durable before the commit begins, and nothing unlinks it in between.
+    /// Store a block on a node's disk, then commit the rows that refer to it →
+    /// [`Completion::Committed`]. The file is durable before the commit begins, and nothing unlinks
+    /// it in between.
     StoreBlock {
         block: Payload,
         /// The block's reference, and all other changes of the same transaction.
         then: Batch,
     },
-    /// Load a block, verified against its hash → [`Completion::Loaded`]. Between nodes, the block travels as it is
-    /// stored, whatever the `form`.
+    /// Load a block, verified against its hash → [`Completion::Loaded`]. Between nodes, the block
+    /// travels as it is stored, whatever the `form`.
     LoadBlock { hash: Hash, form: LoadForm },
-    /// Load pieces of a block, verified against its hash → [`Completion::LoadedRange`]. The answer may be the whole block, so
-    /// the load needs the memory of one.
+    /// Load pieces of a block, verified against its hash → [`Completion::LoadedRange`]. The answer
+    /// may be the whole block, so the load needs the memory of one.
     LoadPieces {
         range: PieceRange,
         form: LoadForm,
         /// Unless the block cache has the block, load all of it into that cache.
         fills_cache: bool,
     },
-    /// Ask which of these blocks a node has files of. It verifies only those that no acknowledged write has stored → [`Completion::Held`].
+    /// Ask which of these blocks a node has files of. It verifies only those that no acknowledged
+    /// write has stored → [`Completion::Held`].
     Holds(Vec<Hash>),
     /// Make a call of the Admin API at the node that it is about → [`Completion::Asked`].
     Ask(AdminCall),
@@ -125,8 +133,9 @@ pub enum LocalEffect {
 pub enum ClientEffect {
     /// How to decode and check the request's body. No completion. Comes before the first pull.
     Open(Box<dyn BodyDecoder>),
-    /// The next piece of the request's body → [`Completion::Pulled`]. Bytes enter only this way, so a handler that does
-    /// not pull exerts backpressure on the client. The first pull sends `100 Continue`.
+    /// The next piece of the request's body → [`Completion::Pulled`]. Bytes enter only this way, so
+    /// a handler that does not pull exerts backpressure on the client. The first pull sends
+    /// `100 Continue`.
     Pull {
         /// A block ends after this many bytes, or at the body's end.
         block: u32,
@@ -138,11 +147,12 @@ pub enum ClientEffect {
         /// A longer body fails with [`BodyError::TooLarge`].
         max: u32,
     },
-    /// The response's head, and its body unless that is streamed. Exactly one per request. No completion.
+    /// The response's head, and its body unless that is streamed. Exactly one per request. No
+    /// completion.
     Respond { head: ResponseHead, body: ResponseBody },
-    /// Memory for the next block of a streamed response → [`Completion::Reserved`]. Comes before the block is loaded,
-    /// from any node. The next [`Self::Send`] without memory takes it over, until the client has received those
-    /// bytes.
+    /// Memory for the next block of a streamed response → [`Completion::Reserved`]. Comes before
+    /// the block is loaded, from any node. The next [`Self::Send`] without memory takes it over,
+    /// until the client has received those bytes.
     Reserve {
         bytes: u32,
         /// Take memory only if plenty is free, and do not wait for it.
@@ -152,9 +162,9 @@ pub enum ClientEffect {
     },
     /// The bytes that each download may keep while memory is short → [`Completion::Share`].
     AskShare,
-    /// The next bytes of a streamed response body → [`Completion::Sent`], once there is room for more, or once
-    /// the host has [shrunk](Unsent) the response. Their reservation falls to their length, so they must not be a slice of
-    /// a larger buffer.
+    /// The next bytes of a streamed response body → [`Completion::Sent`], once there is room for
+    /// more, or once the host has [shrunk](Unsent) the response. Their reservation falls to their
+    /// length, so they must not be a slice of a larger buffer.
     Send(Bytes),
 }
 
@@ -212,7 +222,8 @@ pub struct SnapshotId {
     /// When it was made, by a clock that may have been wrong.
     #[serde(rename = "t")]
     pub at: Timestamp,
-    /// Daily snapshots have a place and a rotation of their own, and a tight disk deletes the blocks that they hold.
+    /// Daily snapshots have a place and a rotation of their own, and a tight disk deletes the
+    /// blocks that they hold.
     #[serde(rename = "d")]
     pub is_daily: bool,
 }
@@ -237,14 +248,15 @@ pub enum SnapshotCommand {
     List {
         is_daily: bool,
     },
-    /// Make a snapshot of the rows as they are now or a little later. A daily one that finds no room fails with
-    /// [`PeerError::Full`].
+    /// Make a snapshot of the rows as they are now or a little later. A daily one that finds no
+    /// room fails with [`PeerError::Full`].
     Take {
         id: SnapshotId,
         /// The pause after each piece, as a multiple of the time that the piece took.
         rest: u32,
     },
-    /// Read all rows of the database, and the file of a daily snapshot. Fails unless both are sound.
+    /// Read all rows of the database, and the file of a daily snapshot. Fails unless both are
+    /// sound.
     Verify {
         id: SnapshotId,
         /// As for [`Self::Take`].
@@ -270,11 +282,12 @@ pub enum ResponseBody {
     /// No bytes. In an answer to HEAD, the head may declare a length nevertheless.
     Empty,
     Full(Bytes),
-    /// As many bytes as the head's `content-length` declares, by [`ClientEffect::Send`]. If the task ends before that, the
-    /// host breaks off the connection, so that the client notices.
+    /// As many bytes as the head's `content-length` declares, by [`ClientEffect::Send`]. If the
+    /// task ends before that, the host breaks off the connection, so that the client notices.
     Stream,
-    /// Short pieces by [`ClientEffect::Send`], without a declared length. The host returns no rest of them. An empty one
-    /// ends the body; without it, the host sends the pieces and then breaks off the connection.
+    /// Short pieces by [`ClientEffect::Send`], without a declared length. The host returns no rest
+    /// of them. An empty one ends the body; without it, the host sends the pieces and then breaks
+    /// off the connection.
     Unsized,
 }
 
@@ -304,7 +317,8 @@ pub enum Completion {
     Initialized(Result<(), String>),
     Pulled(Result<PulledChunk, BodyError>),
     Collected(Result<Bytes, BodyError>),
-    /// Whether the memory is reserved. The host refuses spare memory, and a response's first block at its limit of downloads.
+    /// Whether the memory is reserved. The host refuses spare memory, and a response's first block
+    /// at its limit of downloads.
     Reserved(bool),
     /// `None` if the task has asked for spare memory, and there is none.
     Leased(Option<Lease>),
@@ -345,7 +359,8 @@ impl Completion {
 #[derive(Debug, Clone)]
 pub struct PulledChunk {
     pub chunk: Chunk,
-    /// Set with the last chunk, once the body has ended as declared and every checksum and signature in it holds.
+    /// Set with the last chunk, once the body has ended as declared and every checksum and
+    /// signature in it holds.
     pub end: Option<BodySummary>,
     /// The time that the host has waited for memory and threads, and not for the client.
     pub queued: Duration,
@@ -366,8 +381,8 @@ pub enum Chunk {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientGone;
 
-/// The rest of a piece whose memory other requests need. The task must drop its prefetched blocks, and send `kept` next:
-/// no other reservation remains.
+/// The rest of a piece whose memory other requests need. The task must drop its prefetched blocks,
+/// and send `kept` next: no other reservation remains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unsent {
     /// A copy of the next bytes.
@@ -377,7 +392,8 @@ pub struct Unsent {
 }
 
 impl Unsent {
-    /// Keeps up to `max` bytes, as a copy: a slice would keep its whole block in memory. `None` without a rest.
+    /// Keeps up to `max` bytes, as a copy: a slice would keep its whole block in memory. `None`
+    /// without a rest.
     pub fn copy_from(rest: &[u8], max: usize) -> Option<Self> {
         if rest.is_empty() {
             return None;
@@ -387,7 +403,8 @@ impl Unsent {
     }
 }
 
-/// The level for a log line about an error. The cluster is built for absent peers, and the status reports them.
+/// The level for a log line about an error. The cluster is built for absent peers, and the status
+/// reports them.
 pub fn choose_log_level(error: &PeerError) -> log::Level {
     let is_full = matches!(error, PeerError::Full | PeerError::MetadataFull);
     if error.is_temporary() && !is_full { log::Level::Info } else { log::Level::Error }

@@ -1,5 +1,6 @@
-//! The few combinators that handlers need. They re-poll every child at each step, because the core polls with a no-op
-//! waker. A wake-driven set (`FuturesUnordered`, `join_all`) would never poll its children again.
+//! The few combinators that handlers need. They re-poll every child at each step, because the core
+//! polls with a no-op waker. A wake-driven set (`FuturesUnordered`, `join_all`) would never poll
+//! its children again.
 
 use std::{
     collections::VecDeque,
@@ -8,7 +9,8 @@ use std::{
     task::{Context, Poll},
 };
 
-/// A future that is compiled in the crate that returns it. An `async fn` is compiled in each crate that awaits it.
+/// A future that is compiled in the crate that returns it. An `async fn` is compiled in each crate
+/// that awaits it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The outcome of [`either`].
@@ -19,8 +21,8 @@ pub enum Either<A, B> {
     Right(B),
 }
 
-/// The output of the first future to be ready. Left-biased, so that the order is deterministic. The other one is
-/// dropped, which cancels its effects.
+/// The output of the first future to be ready. Left-biased, so that the order is deterministic. The
+/// other one is dropped, which cancels its effects.
 pub async fn either<A: Future, B: Future>(a: A, b: B) -> Either<A::Output, B::Output> {
     let mut a = pin!(a);
     let mut b = pin!(b);
@@ -71,8 +73,8 @@ pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     outputs
 }
 
-/// The outputs of all `calls`, in order of arrival, or the first error. The calls still open are then dropped, which
-/// cancels them.
+/// The outputs of all `calls`, in order of arrival, or the first error. The calls still open are
+/// then dropped, which cancels them.
 pub async fn try_join_all<T, E, F>(mut calls: Vec<F>) -> Result<Vec<T>, E>
 where
     F: Future<Output = Result<T, E>> + Unpin,
@@ -93,10 +95,12 @@ where
     .await
 }
 
-/// The small calls to other nodes that one request may have in flight: half of the streams that a connection has for them.
+/// The small calls to other nodes that one request may have in flight: half of the streams that a
+/// connection has for them.
 pub const CONCURRENT_CALLS: usize = 128;
 
-/// The outputs of all `calls` in their order, or the first error in that order. At most [`CONCURRENT_CALLS`] run at a time.
+/// The outputs of all `calls` in their order, or the first error in that order. At most
+/// [`CONCURRENT_CALLS`] run at a time.
 pub async fn try_join_bounded<T, E, F>(calls: Vec<F>) -> Result<Vec<T>, E>
 where
     F: Future<Output = Result<T, E>>,
@@ -104,7 +108,8 @@ where
     try_join_weighted(calls.into_iter().map(|call| (1, call)).collect()).await
 }
 
-/// Like [`try_join_bounded`], for futures that each make this many concurrent calls. One that exceeds the bound runs alone.
+/// Like [`try_join_bounded`], for futures that each make this many concurrent calls. One that
+/// exceeds the bound runs alone.
 pub async fn try_join_weighted<T, E, F>(calls: Vec<(usize, F)>) -> Result<Vec<T>, E>
 where
     F: Future<Output = Result<T, E>>,
@@ -129,8 +134,8 @@ where
 
 /// A sliding window of futures that run concurrently and return their results in order.
 ///
-/// It bounds the work in flight of a request to `max` futures. [`Window::push`] may only be called while
-/// [`Window::is_full`] is false.
+/// It bounds the work in flight of a request to `max` futures. [`Window::push`] may only be called
+/// while [`Window::is_full`] is false.
 pub struct Window<F: Future> {
     max: usize,
     entries: VecDeque<WindowEntry<F>>,
@@ -152,7 +157,8 @@ impl<F: Future> Window<F> {
         self.max
     }
 
-    /// Changes the maximum. If more futures are open, the window is full until enough results are taken.
+    /// Changes the maximum. If more futures are open, the window is full until enough results are
+    /// taken.
     pub fn resize(&mut self, max: usize) {
         assert!(max > 0, "a window of nothing never moves");
         self.max = max;
@@ -187,8 +193,9 @@ impl<F: Future> Window<F> {
         }
     }
 
-    /// The output of another future, while those of the window make progress. While a window is not empty, await only
-    /// this or [`Window::next`]: otherwise nobody would poll a due timer of one of its futures.
+    /// The output of another future, while those of the window make progress. While a window is not
+    /// empty, await only this or [`Window::next`]: otherwise nobody would poll a due timer of one
+    /// of its futures.
     pub async fn run_during<G: Future>(&mut self, other: G) -> G::Output {
         let mut other = pin!(other);
         poll_fn(|cx| {
@@ -198,8 +205,8 @@ impl<F: Future> Window<F> {
         .await
     }
 
-    /// The result of the oldest future, once it is ready; the others make progress meanwhile. `None` if the window is
-    /// empty.
+    /// The result of the oldest future, once it is ready; the others make progress meanwhile.
+    /// `None` if the window is empty.
     pub async fn next(&mut self) -> Option<F::Output> {
         poll_fn(|cx| {
             self.poll_all(cx);

@@ -42,16 +42,19 @@ mews_base::named_enum! {
         Events = "events",
         /// Moves large buckets to more index shards.
         Reshard = "reshard",
-        /// Reports known loss, a jump of the clock, unreadable snapshots, expiring keys, and the encryption keys in use.
+        /// Reports known loss, a jump of the clock, unreadable snapshots, expiring keys, and the
+        /// encryption keys in use.
         Watch = "watch",
-        /// Keeps old data while the site lags behind another zone, and restores it after the loss of that zone.
+        /// Keeps old data while the site lags behind another zone, and restores it after the loss
+        /// of that zone.
         Keep = "keep",
         /// Sends alerts and heartbeats.
         Alerts = "alerts",
-        /// Compares keys, tokens and buckets with a quorum, after this node may have missed a revocation. Only
-        /// [`JobOutcome::Done`] means that it has.
+        /// Compares keys, tokens and buckets with a quorum, after this node may have missed a
+        /// revocation. Only [`JobOutcome::Done`] means that it has.
         Access = "access",
-        /// Measures the quotas that are in use, and records those that are nearly or wholly used up.
+        /// Measures the quotas that are in use, and records those that are nearly or wholly used
+        /// up.
         Quotas = "quotas",
         /// Switches the trash on and off, and removes its expired and surplus rows.
         Trash = "trash",
@@ -64,21 +67,23 @@ pub enum JobOutcome {
     Done,
     /// Work remains after an error. Retry later.
     Failed,
-    /// Work remains that needs a node that is down. Retry later. It is no failure: the status names that node.
+    /// Work remains that needs a node that is down. Retry later. It is no failure: the status names
+    /// that node.
     Waiting,
     /// Work remains. Continue at once, with the newest view.
     Paused,
     /// The job is blocked for this reason, which the status shows. Retry soon.
     Stalled(&'static str),
-    /// [`Job::Sync`] only: this node's database has all rows that the node is to have under this layout version. Its
-    /// [`SYNCED_LAYOUT_KEY`](mews_store::SYNCED_LAYOUT_KEY) row records that. The layout's tracker counts this only if every node had
-    /// acknowledged the version before the run began. Otherwise, a writer that did not know the version may have
-    /// bypassed this node.
+    /// [`Job::Sync`] only: this node's database has all rows that the node is to have under this
+    /// layout version. Its [`SYNCED_LAYOUT_KEY`](mews_store::SYNCED_LAYOUT_KEY) row records that.
+    /// The layout's tracker counts this only if every node had acknowledged the version before the
+    /// run began. Otherwise, a writer that did not know the version may have bypassed this node.
     Synced {
         version: u64,
     },
-    /// [`Job::Sync`] only: like [`JobOutcome::Synced`], confirmed by enough other nodes. But the comparison with a
-    /// reachable node did not finish, and that node may have rows that this one lacks. Retry later.
+    /// [`Job::Sync`] only: like [`JobOutcome::Synced`], confirmed by enough other nodes. But the
+    /// comparison with a reachable node did not finish, and that node may have rows that this one
+    /// lacks. Retry later.
     SyncedByQuorum {
         version: u64,
     },
@@ -103,10 +108,11 @@ impl JobOutcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobResult {
     pub outcome: JobOutcome,
-    /// The error that aborted the run. A run that finishes with work remaining has logged each of its errors instead.
+    /// The error that aborted the run. A run that finishes with work remaining has logged each of
+    /// its errors instead.
     pub error: Option<String>,
-    /// [`Job::Fetch`], and [`Job::Repair`], which queues blocks for it: the blocks that this node lacks after the run,
-    /// also after a failed one.
+    /// [`Job::Fetch`], and [`Job::Repair`], which queues blocks for it: the blocks that this node
+    /// lacks after the run, also after a failed one.
     pub missing: Option<FetchProgress>,
     /// [`Job::Offload`] only.
     pub offloaded: Option<OffloadProgress>,
@@ -124,7 +130,8 @@ pub struct OffloadProgress {
 /// Progress in fetching the blocks that this node lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FetchProgress {
-    /// Blocks in the queue. A block whose fetch has failed before also counts as an error during its retry.
+    /// Blocks in the queue. A block whose fetch has failed before also counts as an error during
+    /// its retry.
     pub queued: u64,
     /// Blocks that could not be fetched and are retried later.
     pub errors: u64,
@@ -134,14 +141,15 @@ pub struct FetchProgress {
     pub fetched: u64,
     /// Plain bytes of the fetched blocks.
     pub bytes: u64,
-    /// Estimate of the bytes still to fetch, from the blocks checked so far. Without any, it assumes blocks of full
-    /// size.
+    /// Estimate of the bytes still to fetch, from the blocks checked so far. Without any, it
+    /// assumes blocks of full size.
     pub bytes_left: u64,
     /// Estimate of the time left at the current rate; `None` while there is none.
     pub time_left: Option<Duration>,
     /// Damaged rows on this node that no other node could replace.
     pub damaged_rows: u64,
-    /// Whether this node has yet to hand over references that it has withheld. Their holders cannot count those blocks as missing.
+    /// Whether this node has yet to hand over references that it has withheld. Their holders cannot
+    /// count those blocks as missing.
     pub owes_references: bool,
     /// Until it has passed, more blocks may be missing.
     pub check: BlockCheck,

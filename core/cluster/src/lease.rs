@@ -21,7 +21,8 @@ pub enum LeasePurpose {
     StoreFirst,
 }
 
-/// Memory for one block, which the host counts until this is dropped. The default is for hosts that count none.
+/// Memory for one block, which the host counts until this is dropped. The default is for hosts that
+/// count none.
 #[derive(Default)]
 pub struct Lease {
     _permit: Option<Box<dyn Send + Sync>>,

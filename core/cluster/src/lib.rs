@@ -1,4 +1,5 @@
-//! How the nodes of a cluster work together: placement, membership, messages, and reads and writes by quorum.
+//! How the nodes of a cluster work together: placement, membership, messages, and reads and writes
+//! by quorum.
 
 #![forbid(unsafe_code)]
 // A test that matches one variant treats all others alike, future ones included.

@@ -1,9 +1,11 @@
-//! A request of a client or of a peer as a state machine: an `async fn` inside, plain data in and out.
+//! A request of a client or of a peer as a state machine: an `async fn` inside, plain data in and
+//! out.
 //!
-//! A handler is written as a sequence (`read`, then `pull`, then `commit`), but it can await nothing but core effects.
-//! `Task::step` polls it once with a no-op waker. During that poll, the task's *context* (outgoing effects, incoming
-//! completions, timers) is in a thread-local variable. So [`Cx`] holds only the task's view: no lock, no `unsafe`.
-//! The pending effects in the context are the task's visible state; [`Task::waiting_for`] shows them.
+//! A handler is written as a sequence (`read`, then `pull`, then `commit`), but it can await
+//! nothing but core effects. `Task::step` polls it once with a no-op waker. During that poll, the
+//! task's *context* (outgoing effects, incoming completions, timers) is in a thread-local variable.
+//! So [`Cx`] holds only the task's view: no lock, no `unsafe`. The pending effects in the context
+//! are the task's visible state; [`Task::waiting_for`] shows them.
 
 mod cx;
 mod meter;
@@ -215,7 +217,8 @@ impl Task {
         Self { meter: Some(TaskMeter::new(me, metrics)), ..self }
     }
 
-    /// The origin of the task's calls to other nodes. Changes when the task [renews](Cx::renew_view) its view.
+    /// The origin of the task's calls to other nodes. Changes when the task
+    /// [renews](Cx::renew_view) its view.
     pub fn origin(&self) -> Origin {
         self.context().origin
     }
@@ -241,7 +244,8 @@ impl Task {
         self.step(now);
     }
 
-    /// Delivers the answer to an effect. Ignores answers to cancelled effects. Then drain [`Task::poll_effect`].
+    /// Delivers the answer to an effect. Ignores answers to cancelled effects. Then drain
+    /// [`Task::poll_effect`].
     pub fn handle_event(&mut self, now: Now, id: EffectId, completion: Completion) {
         self.count_wait(now, id, &completion);
         if self.store_completion(now, id, completion) {
@@ -249,8 +253,9 @@ impl Task {
         }
     }
 
-    /// Delivers answers that have arrived together. Each step polls all open futures of the flow, so a flow with hundreds
-    /// of them needs far less time for one step than for a step after each answer.
+    /// Delivers answers that have arrived together. Each step polls all open futures of the flow,
+    /// so a flow with hundreds of them needs far less time for one step than for a step after each
+    /// answer.
     pub fn handle_events(&mut self, now: Now, answers: Vec<(EffectId, Completion)>) {
         let mut is_awaited = false;
         for (id, completion) in answers {
@@ -288,7 +293,8 @@ impl Task {
         true
     }
 
-    /// Notifies the task that time has passed. Spurious calls are harmless. Then drain [`Task::poll_effect`].
+    /// Notifies the task that time has passed. Spurious calls are harmless. Then drain
+    /// [`Task::poll_effect`].
     pub fn handle_timeout(&mut self, now: Now) {
         if self.poll_timeout().is_some_and(|(at, _)| at <= now.mono) {
             self.count_unanswered_wait(now);
@@ -303,7 +309,8 @@ impl Task {
         }
     }
 
-    /// Records that a [patient](mews_http::patience) client sends its body. The task sees that in its next step.
+    /// Records that a [patient](mews_http::patience) client sends its body. The task sees that in
+    /// its next step.
     pub fn mark_body_begun(&mut self) {
         self.context_mut().has_body_begun = true;
     }

@@ -1,4 +1,5 @@
-//! The data that every task may read: an immutable view of the cluster and of the configuration. Changes replace it.
+//! The data that every task may read: an immutable view of the cluster and of the configuration.
+//! Changes replace it.
 
 mod clocks;
 mod config;
@@ -53,10 +54,11 @@ pub struct View {
     pub ring: Ring,
     /// All other nodes, and their state.
     pub peers: BTreeMap<NodeId, Peer>,
-    /// The nodes that have just failed a commit, or are slow to answer one. This one may be among them.
+    /// The nodes that have just failed a commit, or are slow to answer one. This one may be among
+    /// them.
     pub late_nodes: BTreeSet<NodeId>,
-    /// The own database lacks rows that it should have, for example after a disk was replaced. Until it has fetched
-    /// them, an absent row proves nothing, and reads go to other nodes.
+    /// The own database lacks rows that it should have, for example after a disk was replaced.
+    /// Until it has fetched them, an absent row proves nothing, and reads go to other nodes.
     pub recovering: bool,
     /// Set for requests of clients only.
     pub access_rows: AccessRows,
@@ -64,9 +66,11 @@ pub struct View {
     pub is_crowded: bool,
     /// The encoded [`BanMark`](crate::trust::BanMark) that the own database should have.
     pub ban_mark: Option<bytes::Bytes>,
-    /// The newest layout of which the own database has all rows, by its own record; 0 for a new one.
+    /// The newest layout of which the own database has all rows, by its own record; 0 for a new
+    /// one.
     pub complete_version: u64,
-    /// A recovery has called this node lost, and it has had no role since. It erases none of its copies.
+    /// A recovery has called this node lost, and it has had no role since. It erases none of its
+    /// copies.
     pub is_left_out: bool,
     /// The database is older than the cluster, and still has its own drops of data. None of these
     /// may reach another node.
@@ -75,8 +79,8 @@ pub struct View {
     pub level: Level,
     /// Why the cluster's level is below that of this node, and what to do about it.
     pub level_obstacle: Option<String>,
-    /// The time that this node has stored last, continued by its uptime. The only storage node of a cluster has no
-    /// other clock to compare its own with. `None` turns that check off.
+    /// The time that this node has stored last, continued by its uptime. The only storage node of a
+    /// cluster has no other clock to compare its own with. `None` turns that check off.
     pub trusted_clock: Option<PeerClock>,
     /// The data directories that are failing, hung or missing.
     pub faulty_dirs: BTreeMap<String, DiskState>,
@@ -136,13 +140,14 @@ impl View {
         feature.level() <= self.level
     }
 
-    /// Whether this node has a role in a layout in force. Only then is it told at once of a deleted key or token.
+    /// Whether this node has a role in a layout in force. Only then is it told at once of a deleted
+    /// key or token.
     pub fn has_role(&self) -> bool {
         self.ring.members().contains(&self.node)
     }
 
-    /// The running nodes, this one included, that are no [source](Ring::sources) of a position. One may have a block all the
-    /// same, if it has joined with the data disk of a lost node.
+    /// The running nodes, this one included, that are no [source](Ring::sources) of a position. One
+    /// may have a block all the same, if it has joined with the data disk of a lost node.
     pub fn list_unexpected_sources(&self, position: Position) -> Vec<NodeId> {
         let sources = self.ring.sources(position);
         let running = self.peers.iter().filter(|(_, peer)| peer.up).map(|(node, _)| *node);
@@ -160,8 +165,8 @@ impl View {
         process.boot < if process.node == self.node { self.boot } else { peer }
     }
 
-    /// The same view for jobs that delete data. Its quorums overlap in every consistency mode. A weaker mode may cost a
-    /// reader the latest write, but must never cost data.
+    /// The same view for jobs that delete data. Its quorums overlap in every consistency mode. A
+    /// weaker mode may cost a reader the latest write, but must never cost data.
     #[must_use]
     pub fn for_deletion(&self) -> Self {
         let ring = Ring { mode: Consistency::Consistent, ..self.ring.clone() };
@@ -206,11 +211,11 @@ impl View {
         [self.node].into_iter().chain(others.map(|(node, _)| *node))
     }
 
-    /// Whether the absence of a row on this node proves that it never existed. The reader knows that all storage nodes
-    /// of layout `version` have vouched for its data.
+    /// Whether the absence of a row on this node proves that it never existed. The reader knows
+    /// that all storage nodes of layout `version` have vouched for its data.
     ///
-    /// A node that has lost its disks has also lost its knowledge of layouts, and learns of its loss only gradually. A
-    /// reader who relies on this node knows better.
+    /// A node that has lost its disks has also lost its knowledge of layouts, and learns of its
+    /// loss only gradually. A reader who relies on this node knows better.
     pub fn vouches_for(&self, version: u64) -> bool {
         let counted_on = self.ring.stores(version, self.node).unwrap_or(true);
         let complete = self.complete_version >= version || !counted_on;
@@ -224,7 +229,8 @@ pub enum AccessRows {
     Current,
     /// It may lack a revocation, so a quorum decides.
     Unconfirmed,
-    /// It decides, because no quorum is connected. So the request reads nothing from nodes that connect later.
+    /// It decides, because no quorum is connected. So the request reads nothing from nodes that
+    /// connect later.
     CutOff,
 }
 
@@ -248,16 +254,18 @@ pub struct Peer {
 
 /// The nodes that hold each position.
 ///
-/// During a layout change, several versions are in force at once. Writes go to a quorum of the replica set in each of
-/// them, reads to a version that has all its data.
+/// During a layout change, several versions are in force at once. Writes go to a quorum of the
+/// replica set in each of them, reads to a version that has all its data.
 #[derive(Clone, Debug)]
 pub struct Ring {
     /// The newest layout's version; 0 if there is none yet.
     version: u64,
     read: Arc<ReplicaSets>,
-    /// From the oldest version in force to the newest. Sets that are equal in two versions appear twice.
+    /// From the oldest version in force to the newest. Sets that are equal in two versions appear
+    /// twice.
     writes: Vec<Arc<ReplicaSets>>,
-    /// Versions that are no longer in force, but whose nodes may still have blocks that others lack; newest first.
+    /// Versions that are no longer in force, but whose nodes may still have blocks that others
+    /// lack; newest first.
     retired: Vec<Arc<ReplicaSets>>,
     members: Vec<NodeId>,
     mode: Consistency,
@@ -316,8 +324,9 @@ impl Ring {
         }
     }
 
-    /// The ring of these layouts. `active` is not empty and in order of version, `read` is the version of it that reads
-    /// go to, and `retired` are older layouts. `distance` orders the members of a set, nearest first.
+    /// The ring of these layouts. `active` is not empty and in order of version, `read` is the
+    /// version of it that reads go to, and `retired` are older layouts. `distance` orders the
+    /// members of a set, nearest first.
     pub fn new(
         active: &[&Layout],
         read: u64,
@@ -388,8 +397,8 @@ impl Ring {
         self.forced_version
     }
 
-    /// The ring of a cluster that continues without permanently lost nodes. `is_lost` tells whether a node no longer
-    /// counts in a version; `members` are the nodes that still have a role.
+    /// The ring of a cluster that continues without permanently lost nodes. `is_lost` tells whether
+    /// a node no longer counts in a version; `members` are the nodes that still have a role.
     #[must_use]
     pub fn without_lost(
         mut self,
@@ -419,8 +428,9 @@ impl Ring {
         self.read.version
     }
 
-    /// Whether `node` holds anything in this version; `None` if the version is not in force. A node that stands in for lost
-    /// ones has never vouched for their data. If it counted, all of them would refuse each other's first sync.
+    /// Whether `node` holds anything in this version; `None` if the version is not in force. A node
+    /// that stands in for lost ones has never vouched for their data. If it counted, all of them
+    /// would refuse each other's first sync.
     fn stores(&self, version: u64, node: NodeId) -> Option<bool> {
         let sets = self.writes.iter().find(|sets| sets.version == version)?;
         Some(!sets.is_taken_over && sets.storage.nodes.contains(&node))
@@ -431,12 +441,14 @@ impl Ring {
         self.writes.first().map_or(0, |sets| sets.version)
     }
 
-    /// The nodes to read `position` from, with overlapping quorums: of r nodes, ⌈r/2⌉ to read, r+1−⌈r/2⌉ to write.
+    /// The nodes to read `position` from, with overlapping quorums: of r nodes, ⌈r/2⌉ to read,
+    /// r+1−⌈r/2⌉ to write.
     pub fn replicas(&self, position: Position) -> Replicas<'_> {
         self.read.at(position).replicas(self.mode)
     }
 
-    /// The replica sets of `position`. A write needs a quorum of each. There is one, unless the layout is changing.
+    /// The replica sets of `position`. A write needs a quorum of each. There is one, unless the
+    /// layout is changing.
     pub fn write_sets(&self, position: Position) -> Vec<Replicas<'_>> {
         self.distinct_sets(|sets| sets.at(position))
     }
@@ -457,7 +469,8 @@ impl Ring {
         self.distinct_sets(|sets| &sets.storage)
     }
 
-    /// All nodes with a role in a version in force, gateways included, nearest first. They receive all full-copy rows.
+    /// All nodes with a role in a version in force, gateways included, nearest first. They receive
+    /// all full-copy rows.
     pub fn members(&self) -> &[NodeId] {
         &self.members
     }
@@ -467,7 +480,8 @@ impl Ring {
         self.writes.last().map_or(0, |sets| sets.storage.nodes.len())
     }
 
-    /// Whether the newest layout keeps fewer copies than one since `version`, or than a forgotten one of this node.
+    /// Whether the newest layout keeps fewer copies than one since `version`, or than a forgotten
+    /// one of this node.
     pub fn has_fewer_copies_since(&self, version: u64, node: NodeId) -> bool {
         let count_copies = |sets: &Arc<ReplicaSets>| sets.at(Position(0)).original_len;
         let newest = self.writes.last().map_or(0, count_copies);
@@ -481,13 +495,14 @@ impl Ring {
         collect_distinct(all.flat_map(|sets| &sets.at(position).nodes).chain(&self.stale_holders))
     }
 
-    /// All holders of `position` in any version in force. A row is forgotten only if each of them agrees.
+    /// All holders of `position` in any version in force. A row is forgotten only if each of them
+    /// agrees.
     pub fn holders(&self, position: Position) -> Vec<NodeId> {
         collect_distinct(self.writes.iter().flat_map(|sets| &sets.at(position).nodes))
     }
 
-    /// Former holders of `position` that may still have its rows. They store other positions, so they do not recover
-    /// before a later layout gives them this one again.
+    /// Former holders of `position` that may still have its rows. They store other positions, so
+    /// they do not recover before a later layout gives them this one again.
     pub fn former_holders(&self, position: Position) -> Vec<NodeId> {
         let holders = self.holders(position);
         let retired = self.retired.iter().flat_map(|sets| &sets.at(position).nodes);
@@ -496,16 +511,16 @@ impl Ring {
         collect_distinct(former.filter(|node| stores(*node) && !holders.contains(node)))
     }
 
-    /// All nodes that may have rows of `position`, first its holders. Data is deleted only if none of them refers to
-    /// it.
+    /// All nodes that may have rows of `position`, first its holders. Data is deleted only if none
+    /// of them refers to it.
     pub fn possible_holders(&self, position: Position) -> Vec<NodeId> {
         let mut nodes = self.holders(position);
         nodes.extend(self.former_holders(position));
         nodes
     }
 
-    /// The partitions, as first and last position: the largest ranges that lie within one partition of each version in
-    /// force.
+    /// The partitions, as first and last position: the largest ranges that lie within one partition
+    /// of each version in force.
     pub fn partitions(&self) -> impl Iterator<Item = (Position, Position)> + use<> {
         let bits = self.writes.iter().map(|sets| sets.bits).max().unwrap_or(0);
         let width = (1_u32 << 16) >> bits;

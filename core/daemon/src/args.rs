@@ -187,7 +187,8 @@ struct InitDiskArgs {
     force: bool,
 }
 
-/// Restore the metadata database from a snapshot. Stop the daemon first. The current database is kept as a backup.
+/// Restore the metadata database from a snapshot. Stop the daemon first. The current database is
+/// kept as a backup.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
@@ -309,7 +310,8 @@ const MINIO_COMMAND: &str = "`server` is a command of MinIO; use `serve` or `qui
      container, remove the command, and mount a new volume at /var/lib/mews. `mews import minio` \
      copies the data";
 
-/// `program` is the first word of the command line, `args` the rest. `environment` returns the value of a variable.
+/// `program` is the first word of the command line, `args` the rest. `environment` returns the
+/// value of a variable.
 pub fn parse(
     program: &str,
     args: &[String],
@@ -458,8 +460,8 @@ impl Quickstart {
         self.web_addr.unwrap_or_else(|| localhost_address(3902))
     }
 
-    /// Takes the key and the buckets from the environment if the command line has none, as in containers. Then checks
-    /// everything.
+    /// Takes the key and the buckets from the environment if the command line has none, as in
+    /// containers. Then checks everything.
     pub(crate) fn apply_environment(
         mut self,
         environment: impl Fn(&str) -> Option<String>,

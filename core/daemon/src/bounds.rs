@@ -19,8 +19,8 @@ pub struct ResourceLimits {
     pub upload_bytes: usize,
     /// The working memory of downloads, and of blocks that are read for their checksums.
     pub download_bytes: usize,
-    /// Bytes of blocks read from disk for other nodes and background jobs. Separate, so that slow clients do
-    /// not stall these.
+    /// Bytes of blocks read from disk for other nodes and background jobs. Separate, so that slow
+    /// clients do not stall these.
     pub load_bytes: usize,
     /// The page cache of the database, in bytes.
     pub cache_bytes: usize,
@@ -28,7 +28,8 @@ pub struct ResourceLimits {
     pub hash_cache_bytes: usize,
     /// Threads that read block files. Half as many hash and compress.
     pub blocking_threads: usize,
-    /// Concurrent scans and listings. As many objects may be read from a database that is not in memory.
+    /// Concurrent scans and listings. As many objects may be read from a database that is not in
+    /// memory.
     pub scans: usize,
     /// Threads of the runtime.
     pub worker_threads: usize,
@@ -37,46 +38,51 @@ pub struct ResourceLimits {
 }
 
 impl ResourceLimits {
-    /// The size of the runtime's pool, whose threads start on demand. Each kind of work has its own limit within it, and
-    /// a data directory that hangs keeps up to two sets of threads.
+    /// The size of the runtime's pool, whose threads start on demand. Each kind of work has its own
+    /// limit within it, and a data directory that hangs keeps up to two sets of threads.
     pub fn count_pool_threads(&self, data_dirs: usize) -> usize {
         self.blocking_threads * (3 + 2 * data_dirs)
     }
 
-    /// The arenas of glibc's allocator. Each keeps freed blocks of its own, and by default the pool's threads fill eight for
-    /// each core. Only about one thread for each core allocates at a time.
+    /// The arenas of glibc's allocator. Each keeps freed blocks of its own, and by default the
+    /// pool's threads fill eight for each core. Only about one thread for each core allocates at a
+    /// time.
     pub fn count_malloc_arenas(&self) -> usize {
         self.worker_threads
     }
 }
 
-/// Open files besides connections: the database, the lock, listeners, standard streams, those of the runtime, and the
-/// block files and directories of blocking threads (two each).
+/// Open files besides connections: the database, the lock, listeners, standard streams, those of
+/// the runtime, and the block files and directories of blocking threads (two each).
 const RESERVED_FILES: u64 = 128;
 
-/// The minimum number of connections to the S3 API. A machine without the resources for these is starved, and serves as
-/// long as it can.
+/// The minimum number of connections to the S3 API. A machine without the resources for these is
+/// starved, and serves as long as it can.
 pub const CONNECTIONS_MIN: usize = 16;
 
 const MIB: u64 = 1 << 20;
 
-/// Limits for a process that may open `open_files` files, on a machine with `memory` bytes and `cores` cores.
+/// Limits for a process that may open `open_files` files, on a machine with `memory` bytes and
+/// `cores` cores.
 pub fn compute_limits(open_files: u64, memory: u64, cores: usize) -> ResourceLimits {
     // One file descriptor each. An idle connection takes 13 KiB, or 30 KiB with TLS.
     let connections = open_files.saturating_sub(RESERVED_FILES).clamp(CONNECTIONS_MIN as u64, 8192);
     // A stalled response that fits into the buffers of TLS and the socket is no longer a download,
     // but keeps about 130 KiB. From 256 MiB on, such responses take at most half of the memory.
     let s3_connections = (memory / MIB * 4).max(1024);
-    // The working memory is a 64th per direction, and at least 16 blocks of 1 MiB: these keep the disk of a small board busy.
+    // The working memory is a 64th per direction, and at least 16 blocks of 1 MiB: these keep the
+    // disk of a small board busy.
     let buffers = (memory / 64).clamp(16 * MIB, 256 * MIB);
     // Between the usual sizes, because the kernel reports less than a machine has.
     let is_memory_scarce = memory < 1536 * MIB;
-    // For the upper levels of the database's trees. Written leaves fill whatever is left, so it is small: the kernel's page
-    // cache has them too, and gives its memory back.
+    // For the upper levels of the database's trees. Written leaves fill whatever is left, so it is
+    // small: the kernel's page cache has them too, and gives its memory back.
     let cache = if is_memory_scarce { 4 * MIB } else { (memory / 1024).clamp(8 * MIB, 64 * MIB) };
-    // Anybody can visit websites. So most connections, and half of the requests in flight, remain for clients with keys.
+    // Anybody can visit websites. So most connections, and half of the requests in flight, remain
+    // for clients with keys.
     let visitors = (memory / MIB * 768 / 1024).clamp(512, REQUESTS_MAX as u64 / 2);
-    // Beside its blocks, a download takes up to 200 KiB for its task, TLS and the socket. That is 60 % of the memory at most.
+    // Beside its blocks, a download takes up to 200 KiB for its task, TLS and the socket. That is
+    // 60 % of the memory at most.
     let downloads = (memory / MIB * 3).clamp(512, 2048);
     let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     // Most threads wait for a disk, some compute.

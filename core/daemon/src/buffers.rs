@@ -1,6 +1,6 @@
-//! Allocates the memory for blocks that are received from or sent to clients. Decides which request is served next, and
-//! who gives memory back while others wait: a download shrinks, a stalled upload is closed.
-//! Performs no IO; `mews-host` wraps it for both daemons.
+//! Allocates the memory for blocks that are received from or sent to clients. Decides which request
+//! is served next, and who gives memory back while others wait: a download shrinks, a stalled
+//! upload is closed. Performs no IO; `mews-host` wraps it for both daemons.
 
 mod pace;
 mod shrinking;
@@ -15,24 +15,29 @@ use std::{
 use mews_base::{id::Tenant, time::Instant};
 use pace::ClientPace;
 
-/// Bytes in one read from a client at most. Each upload keeps a few such buffers outside the pools, also while it waits.
+/// Bytes in one read from a client at most. Each upload keeps a few such buffers outside the pools,
+/// also while it waits.
 pub const READ_BUFFER: usize = 64 << 10;
 
-/// The part of a response that the kernel buffers in addition to the bytes in flight. By default, it buffers up to 4
-/// MiB. Linux rations all TCP buffers from about 6 % of the memory, which a crowd of slow clients would soon reach.
+/// The part of a response that the kernel buffers in addition to the bytes in flight. By default,
+/// it buffers up to 4 MiB. Linux rations all TCP buffers from about 6 % of the memory, which a
+/// crowd of slow clients would soon reach.
 pub const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
-/// The kernel's buffer for the requests of a nearby client while the node's uplink is slow. By default, it takes a whole
-/// part at once. The client would then wait for its answer without any sign of progress, and time out.
+/// The kernel's buffer for the requests of a nearby client while the node's uplink is slow. By
+/// default, it takes a whole part at once. The client would then wait for its answer without any
+/// sign of progress, and time out.
 pub const SLOW_UPLINK_RECV_BUFFER: usize = 64 << 10;
 
-/// The block of an upload is [lent](Buffers::lend_block) if its client needs longer than this to fill it. Fast clients
-/// stay within the working memory: more of their blocks would only queue for the disk or the uplink.
+/// The block of an upload is [lent](Buffers::lend_block) if its client needs longer than this to
+/// fill it. Fast clients stay within the working memory: more of their blocks would only queue for
+/// the disk or the uplink.
 pub fn select_lending_delay(urgency: Urgency) -> Duration {
     match urgency {
         Urgency::Normal | Urgency::Urgent => Duration::from_millis(250),
-        // Each lent block admits a further patient upload, which can time out from then on. Wi-Fi or a busy processor
-        // must not admit them all before the first blocks have shown that the uplink is slow.
+        // Each lent block admits a further patient upload, which can time out from then on. Wi-Fi
+        // or a busy processor must not admit them all before the first blocks have shown that the
+        // uplink is slow.
         Urgency::Deferred | Urgency::Admitted => Duration::from_secs(5),
     }
 }
@@ -45,21 +50,23 @@ pub fn is_nearby(client: IpAddr) -> bool {
     }
 }
 
-/// The waiting time for memory after which stalled uploads are evicted. At 1 Gbit/s, a buffer is released every 8 ms.
+/// The waiting time for memory after which stalled uploads are evicted. At 1 Gbit/s, a buffer is
+/// released every 8 ms.
 const EVICTION_DELAY: Duration = Duration::from_millis(500);
 
-/// After stalled uploads were evicted, one part in this many of the memory is free, so that the next requests do not wait,
-/// too.
+/// After stalled uploads were evicted, one part in this many of the memory is free, so that the
+/// next requests do not wait, too.
 const HEADROOM_DIVISOR: usize = 8;
 
 /// The interval of [`Buffers::evict_stalled_uploads`] while requests wait.
 pub const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Blocks that an upload may hold while others need the memory: as many as keep a near disk busy, and one that is being
-/// received. More are for nodes that are far away.
+/// Blocks that an upload may hold while others need the memory: as many as keep a near disk busy,
+/// and one that is being received. More are for nodes that are far away.
 const UPLOAD_BLOCKS_MAX: usize = 4;
 
-/// Stays free for tenants without memory, so that their requests do not wait for the slow line of another tenant.
+/// Stays free for tenants without memory, so that their requests do not wait for the slow line of
+/// another tenant.
 const NEWCOMER_BYTES: usize = 1 << 20;
 
 /// Requests up to this size are [urgent](Urgency::Urgent): their memory returns soon.
@@ -76,10 +83,12 @@ pub struct Ticket(u64);
 /// The direction in which blocks move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From clients. A client may hold several blocks, because they are written to disk without its help. It gets more
-    /// than `UPLOAD_BLOCKS_MAX` only while a quarter of the working memory is free.
+    /// From clients. A client may hold several blocks, because they are written to disk without its
+    /// help. It gets more than `UPLOAD_BLOCKS_MAX` only while a quarter of the working memory is
+    /// free.
     Upload,
-    /// To clients. A client that holds a block gets another one only while half of the working memory is free.
+    /// To clients. A client that holds a block gets another one only while half of the working
+    /// memory is free.
     Download,
     /// To other nodes and background jobs. Served strictly in order.
     Internal,
@@ -93,10 +102,12 @@ pub enum Urgency {
     Normal,
     /// Such requests get every second grant.
     Urgent,
-    /// The first of several blocks from a [patient](mews_http::patience) client, which has not begun to send. It waits
-    /// while an [admitted](Self::Admitted) client waits without any memory, so about as many such uploads run as the memory holds.
+    /// The first of several blocks from a [patient](mews_http::patience) client, which has not
+    /// begun to send. It waits while an [admitted](Self::Admitted) client waits without any memory,
+    /// so about as many such uploads run as the memory holds.
     Deferred,
-    /// A block from a patient client that has begun to send. Heartbeats no longer keep that client from timing out.
+    /// A block from a patient client that has begun to send. Heartbeats no longer keep that client
+    /// from timing out.
     Admitted,
 }
 
@@ -113,7 +124,8 @@ pub struct MemoryRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
     pub total: usize,
-    /// The part for blocks that are not [lent](Buffers::lend_block): they are being loaded or stored, or are prefetched.
+    /// The part for blocks that are not [lent](Buffers::lend_block): they are being loaded or
+    /// stored, or are prefetched.
     pub working: usize,
 }
 
@@ -156,7 +168,8 @@ struct Waiter {
 struct LentBlock {
     client: ClientId,
     bytes: usize,
-    /// Together with the client's prefetched blocks. A download prefetches before it lends its block.
+    /// Together with the client's prefetched blocks. A download prefetches before it lends its
+    /// block.
     held_bytes: usize,
     /// Set once its download must shrink: the bytes that it may keep.
     shrink_to: Option<usize>,
@@ -197,7 +210,8 @@ impl Buffers {
         }
     }
 
-    /// Takes memory for prefetching, if half of the working memory remains free. Returns whether it did.
+    /// Takes memory for prefetching, if half of the working memory remains free. Returns whether it
+    /// did.
     pub fn try_prefetch(&mut self, request: MemoryRequest) -> bool {
         let spare = self.queue.is_empty()
             && self.count_spare_bytes() >= request.bytes + self.capacity.working / 2;
@@ -220,7 +234,8 @@ impl Buffers {
         Ticket(self.last_ticket)
     }
 
-    /// The size that a request for this many bytes takes. Even a block that is larger than the memory must be served.
+    /// The size that a request for this many bytes takes. Even a block that is larger than the
+    /// memory must be served.
     pub fn clamp_size(&self, bytes: usize) -> usize {
         match self.direction {
             Direction::Upload | Direction::Internal => bytes.min(self.capacity.total),
@@ -268,7 +283,8 @@ impl Buffers {
         self.allocate(request);
     }
 
-    /// Takes a granted block out of the working memory, while its client sends or reads it. Take it back before its release.
+    /// Takes a granted block out of the working memory, while its client sends or reads it. Take it
+    /// back before its release.
     pub fn lend_block(&mut self, request: MemoryRequest) -> Ticket {
         let MemoryRequest { client, bytes, .. } = request;
         let ticket = self.issue_ticket();
@@ -280,7 +296,8 @@ impl Buffers {
         ticket
     }
 
-    /// Never waits, so it may overdraw the working memory. Large requests then wait until that has drained.
+    /// Never waits, so it may overdraw the working memory. Large requests then wait until that has
+    /// drained.
     pub fn take_back_block(&mut self, ticket: Ticket) {
         if let Some(LentBlock { client, bytes, .. }) = self.lent.remove(&ticket) {
             self.lent_bytes -= bytes;
@@ -288,8 +305,8 @@ impl Buffers {
         }
     }
 
-    /// Returns the next request for which there is enough memory. After each change of the requests or the blocks, call it
-    /// until it returns `None`, and then call [`Buffers::shrink_downloads`].
+    /// Returns the next request for which there is enough memory. After each change of the requests
+    /// or the blocks, call it until it returns `None`, and then call [`Buffers::shrink_downloads`].
     pub fn grant_next(&mut self) -> Option<Ticket> {
         let next = self.choose_waiter()?;
         // The request keeps its turn, or a large one might wait forever.
@@ -331,7 +348,8 @@ impl Buffers {
     fn has_room_for(&self, request: &MemoryRequest) -> bool {
         let needed = self.count_needed_bytes(request);
         let is_newcomer = needed <= NEWCOMER_BYTES && !self.tenants.contains_key(&request.tenant);
-        // Stalled downloads may keep half of the working memory for prefetched blocks. A large block must not wait for them.
+        // Stalled downloads may keep half of the working memory for prefetched blocks. A large
+        // block must not wait for them.
         let working = needed.min(self.capacity.working / 2);
         self.free >= needed && (is_newcomer || self.count_spare_bytes() >= working)
     }
@@ -368,8 +386,8 @@ impl Buffers {
         }
     }
 
-    /// A client has sent this many bytes. The wait for it ends until the next [`Buffers::wait_for_client`], because the
-    /// daemon's own delays do not count.
+    /// A client has sent this many bytes. The wait for it ends until the next
+    /// [`Buffers::wait_for_client`], because the daemon's own delays do not count.
     pub fn record_progress(&mut self, now: Instant, client: ClientId, bytes: usize) {
         if let Some(usage) = self.clients.get_mut(&client) {
             usage.pace.record_progress(now, bytes as u64);
@@ -381,10 +399,11 @@ impl Buffers {
         self.clients.get(&client).is_some_and(|usage| usage.evicted)
     }
 
-    /// Evicts stalled uploads, the slowest first. Of those with a lent block, it evicts only as many as hold the memory
-    /// for the waiting requests and some headroom.
+    /// Evicts stalled uploads, the slowest first. Of those with a lent block, it evicts only as
+    /// many as hold the memory for the waiting requests and some headroom.
     pub fn evict_stalled_uploads(&mut self, now: Instant) -> Vec<ClientId> {
-        // A client that already holds memory can release it itself, so its requests evict no other client.
+        // A client that already holds memory can release it itself, so its requests evict no other
+        // client.
         let waits = |waiter: &&Waiter| !self.clients.contains_key(&waiter.request.client);
         let waiting = || self.queue.iter().filter(waits);
         if !waiting().any(|waiter| now.since(waiter.since) >= EVICTION_DELAY) {

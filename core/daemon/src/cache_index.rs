@@ -1,4 +1,5 @@
-//! The slots of blocks in the file of the block cache. The file is a ring: new blocks overwrite the oldest.
+//! The slots of blocks in the file of the block cache. The file is a ring: new blocks overwrite the
+//! oldest.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +29,8 @@ impl CacheIndex {
         self.slots.get(&block).copied()
     }
 
-    /// Allocates a slot in a file of at most `size` bytes that may grow by `room`. `None` if the block does not fit.
+    /// Allocates a slot in a file of at most `size` bytes that may grow by `room`. `None` if the
+    /// block does not fit.
     pub fn allocate_slot(
         &mut self,
         block: Hash,

@@ -1,5 +1,5 @@
-//! Cuts request bodies into blocks. Pushes the bytes through the [`BodyDecoder`], and returns a block when it is full.
-//! Performs no IO: the shell feeds it the bytes of the connection.
+//! Cuts request bodies into blocks. Pushes the bytes through the [`BodyDecoder`], and returns a
+//! block when it is full. Performs no IO: the shell feeds it the bytes of the connection.
 
 use bytes::{Buf, Bytes, BytesMut};
 use mews_http::decode::{BodyDecoder, BodyError, BodySummary};
@@ -62,8 +62,8 @@ enum DecodeState {
 }
 
 impl Chunker {
-    /// Sets the decoder: [`ClientEffect::Open`](mews_cluster::effect::ClientEffect::Open). A second decoder gets the rest
-    /// of the body.
+    /// Sets the decoder: [`ClientEffect::Open`](mews_cluster::effect::ClientEffect::Open). A second
+    /// decoder gets the rest of the body.
     pub fn open(&mut self, mut decoder: Box<dyn BodyDecoder>) {
         let unread = decoder.take_unread();
         if self.decoder.replace(decoder).is_none() {
@@ -92,7 +92,8 @@ impl Chunker {
         self.outcome = Some(Err(error));
     }
 
-    /// Reports that the memory for [`ChunkerStep::NeedMemory`] is reserved. It lasts until the next piece is returned.
+    /// Reports that the memory for [`ChunkerStep::NeedMemory`] is reserved. It lasts until the next
+    /// piece is returned.
     pub fn grant(&mut self, bytes: usize) {
         self.has_permit = true;
         if bytes < UNCACHED_BLOCK_MIN {
@@ -151,7 +152,8 @@ impl Chunker {
         self.is_complete
     }
 
-    /// The decoded bytes. `split` instead would keep their memory until the next piece, beyond the permit.
+    /// The decoded bytes. `split` instead would keep their memory until the next piece, beyond the
+    /// permit.
     fn take_decoded(&mut self) -> Bytes {
         std::mem::take(&mut self.plain).freeze()
     }
@@ -166,7 +168,8 @@ impl Chunker {
         left.map_or(max, |left| max.min(self.plain.len().saturating_add(left)))
     }
 
-    /// Decodes until `full` bytes are available or the body ends. Requests a permit for more than `free` bytes.
+    /// Decodes until `full` bytes are available or the body ends. Requests a permit for more than
+    /// `free` bytes.
     fn advance(&mut self, full: usize, free: usize) -> Result<DecodeState, BodyError> {
         loop {
             match &self.outcome {
@@ -174,13 +177,15 @@ impl Chunker {
                 Some(Err(error)) => return Err(error.clone()),
                 None => {}
             }
-            // Holds back a full block that may be the last one: only the end of the body shows whether it is valid.
+            // Holds back a full block that may be the last one: only the end of the body shows
+            // whether it is valid.
             let last = self.decoder().remaining() == Some(0);
             if self.plain.len() >= full && !last {
                 return Ok(DecodeState::Full);
             }
             if !self.raw.is_empty() {
-                // Decoding never increases the number of bytes, so the buffer cannot exceed its permit.
+                // Decoding never increases the number of bytes, so the buffer cannot exceed its
+                // permit.
                 let room = if last { self.raw.len() } else { full - self.plain.len() };
                 let take = self.raw.len().min(room);
                 if self.plain.len() + take > free && !self.has_permit && !last {
@@ -221,7 +226,8 @@ mod tests {
     const BLOCK: u32 = 100;
     const INLINE: u32 = 10;
 
-    /// Cuts a body of `len` bytes that arrives in pieces. Also returns the number of requested permits.
+    /// Cuts a body of `len` bytes that arrives in pieces. Also returns the number of requested
+    /// permits.
     fn split_body(len: usize, known: bool, piece: usize) -> (Vec<Chunk>, usize) {
         let body = Bytes::from((0..len).map(|i| i.to_le_bytes()[0]).collect::<Vec<_>>());
         let mut rest = body.clone();

@@ -1,5 +1,5 @@
-//! Happy Eyeballs (RFC 8305), for all outgoing connections of the daemons and the command line. The caller brings the
-//! sockets and timers.
+//! Happy Eyeballs (RFC 8305), for all outgoing connections of the daemons and the command line. The
+//! caller brings the sockets and timers.
 
 use std::{
     future::poll_fn,
@@ -13,7 +13,8 @@ use std::{
 /// The head start of each attempt (RFC 8305 §5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// Returns the first connection that succeeds, and drops the other attempts. `addresses` are in order of preference.
+/// Returns the first connection that succeeds, and drops the other attempts. `addresses` are in
+/// order of preference.
 ///
 /// # Errors
 /// Names each address that was tried, with its error.
@@ -89,7 +90,8 @@ mod tests {
 
     use super::*;
 
-    /// The result, and its time. Each address answers after as many milliseconds as its port; odd ports refuse.
+    /// The result, and its time. Each address answers after as many milliseconds as its port; odd
+    /// ports refuse.
     fn run_race(addresses: &str) -> (u128, String) {
         let addresses: Vec<_> =
             addresses.split_whitespace().map(|it| it.parse().unwrap()).collect();

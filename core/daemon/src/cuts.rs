@@ -1,4 +1,5 @@
-//! The reasons for which a node cuts a request or an unanswered connection. Only the trace shows them.
+//! The reasons for which a node cuts a request or an unanswered connection. Only the trace shows
+//! them.
 
 use mews_http::reject::Reject;
 

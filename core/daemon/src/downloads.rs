@@ -1,11 +1,12 @@
-//! Limits the downloads in progress, over all ports. Even a paused one keeps its buffers for TLS and in the kernel.
+//! Limits the downloads in progress, over all ports. Even a paused one keeps its buffers for TLS
+//! and in the kernel.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use mews_base::id::Tenant;
 
-/// A download may be replaced once its client has accepted no bytes for this long. A client at 128 kbit/s makes room in the
-/// kernel's buffer every few seconds.
+/// A download may be replaced once its client has accepted no bytes for this long. A client at 128
+/// kbit/s makes room in the kernel's buffer every few seconds.
 pub const SILENCE_MIN: Duration = Duration::from_secs(10);
 
 /// One place in this many is reserved for tenants with few downloads.
@@ -36,8 +37,8 @@ impl<C> Downloads<C> {
         self.taken
     }
 
-    /// Returns the ID of a new download and, at the limit, the connection to close for it. `None` refuses the download.
-    /// `silence` is the time for which a connection has accepted no bytes.
+    /// Returns the ID of a new download and, at the limit, the connection to close for it. `None`
+    /// refuses the download. `silence` is the time for which a connection has accepted no bytes.
     pub fn take_place(
         &mut self,
         tenant: Tenant,
@@ -71,7 +72,8 @@ impl<C> Downloads<C> {
         self.places - self.taken > own.min(self.places / RESERVE_DIVISOR)
     }
 
-    /// The download that has been silent longest, of the largest share that the newcomer may take from.
+    /// The download that has been silent longest, of the largest share that the newcomer may take
+    /// from.
     fn choose_victim(
         &self,
         newcomer: Tenant,

@@ -1,5 +1,5 @@
-//! Keys created at the first start: the node's own, the first access key and the admin token. The shell supplies random
-//! bytes from the operating system.
+//! Keys created at the first start: the node's own, the first access key and the admin token. The
+//! shell supplies random bytes from the operating system.
 
 use curve25519_dalek::MontgomeryPoint;
 use mews_base::id::NodeId;
@@ -53,7 +53,8 @@ impl std::fmt::Debug for KeyPair {
 }
 
 impl KeyPair {
-    /// Creates an access key from random bytes. The ID is `GK` with 24 hexadecimal digits, and the secret has 64.
+    /// Creates an access key from random bytes. The ID is `GK` with 24 hexadecimal digits, and the
+    /// secret has 64.
     pub fn from_random(random: [u8; 44]) -> Self {
         let (id, secret) = random.split_at(12);
         Self { id: format!("GK{}", hex::encode(id)), secret: hex::encode(secret) }

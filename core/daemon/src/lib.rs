@@ -1,4 +1,5 @@
-//! What both daemons share without IO: arguments, file names, keys, the start, quickstart, limits and all printed texts.
+//! What both daemons share without IO: arguments, file names, keys, the start, quickstart, limits
+//! and all printed texts.
 
 #![forbid(unsafe_code)]
 // Tests that match one variant mean all others, including future ones.

@@ -1,4 +1,5 @@
-//! Filters and formats log lines. The implementation of `log::Log` needs a clock and stderr, so it is in the shell.
+//! Filters and formats log lines. The implementation of `log::Log` needs a clock and stderr, so it
+//! is in the shell.
 
 use std::fmt::Write as _;
 
@@ -33,9 +34,9 @@ enum LogFormat {
 impl LogConfig {
     /// Parses `MEWS_LOG` and `MEWS_LOG_FORMAT`.
     ///
-    /// `MEWS_LOG` is a level (`off`, `error`, `warn`, `info`, `debug`, `trace`) or several rules separated by commas.
-    /// The default is `info`. `warn,access=debug` sets `warn`, but `debug` for the target `access`, which logs every
-    /// request.
+    /// `MEWS_LOG` is a level (`off`, `error`, `warn`, `info`, `debug`, `trace`) or several rules
+    /// separated by commas. The default is `info`. `warn,access=debug` sets `warn`, but `debug` for
+    /// the target `access`, which logs every request.
     pub fn parse(rules: Option<&str>, form: Option<&str>) -> Result<Self, String> {
         let mut logging = Self {
             level: LevelFilter::Info,
@@ -80,9 +81,10 @@ impl LogConfig {
         level <= rule.map_or(self.level, |(_, level)| *level)
     }
 
-    /// Formats a line without its line end: UTC time, level, target, message and fields. Lines of a request contain its
-    /// ID and its sender. A message of several lines becomes one line, so that clients cannot forge log lines.
-    /// `suppressed` is the number of similar lines that were suppressed before it.
+    /// Formats a line without its line end: UTC time, level, target, message and fields. Lines of a
+    /// request contain its ID and its sender. A message of several lines becomes one line, so that
+    /// clients cannot forge log lines. `suppressed` is the number of similar lines that were
+    /// suppressed before it.
     pub fn format_line(&self, at: Timestamp, record: &Record<'_>, suppressed: u64) -> String {
         let mut fields = LogFields::default();
         if record.key_values().visit(&mut fields).is_err() {
@@ -106,8 +108,8 @@ impl LogConfig {
     }
 }
 
-/// Replaces the ID in each `node ID` by the node's name, because most code that logs knows only IDs. Other IDs stay: they may
-/// be part of a command.
+/// Replaces the ID in each `node ID` by the node's name, because most code that logs knows only
+/// IDs. Other IDs stay: they may be part of a command.
 pub fn name_nodes(message: &str, names: &[(NodeId, String)]) -> String {
     let name_first = |piece: &str| {
         let (id, rest) = piece.split_at_checked(64)?;
@@ -156,7 +158,8 @@ impl<'kvs> VisitSource<'kvs> for LogFields {
     }
 }
 
-/// The target that users see and filter by, such as `job::sync`. It does not depend on the crate of a service.
+/// The target that users see and filter by, such as `job::sync`. It does not depend on the crate of
+/// a service.
 fn strip_crate_name(target: &str) -> &str {
     let Some(path) = target.strip_prefix("mews_") else { return target };
     match path.split_once("::").unwrap_or((path, "")) {

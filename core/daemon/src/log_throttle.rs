@@ -1,5 +1,5 @@
-//! Limits log lines about refused requests to one per kind and minute, so that a client that keeps retrying does not
-//! fill the disk.
+//! Limits log lines about refused requests to one per kind and minute, so that a client that keeps
+//! retrying does not fill the disk.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,7 +28,8 @@ struct ThrottleEntry {
 }
 
 impl LogThrottle {
-    /// Decides whether to log a line. If so, returns the number of similar lines suppressed before it.
+    /// Decides whether to log a line. If so, returns the number of similar lines suppressed before
+    /// it.
     pub fn admit(&mut self, kind: &str, now: Timestamp) -> Option<u64> {
         let expired = |kind: &ThrottleEntry| {
             now >= kind.logged_at.after(THROTTLE_INTERVAL) || now < kind.logged_at

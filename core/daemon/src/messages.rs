@@ -62,7 +62,8 @@ fn format_website_host(address: SocketAddr, web: &WebConfig) -> String {
     }
 }
 
-/// The address that reaches a listening socket from this machine. An unspecified address becomes the loopback address.
+/// The address that reaches a listening socket from this machine. An unspecified address becomes
+/// the loopback address.
 pub fn to_connectable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         ip if !ip.is_unspecified() => ip,
@@ -214,8 +215,8 @@ pub fn stopped_message(left: usize) -> String {
     }
 }
 
-/// The time for requests in flight after a signal, in seconds. Docker kills the daemon after ten, and the last checkpoint
-/// must come before that.
+/// The time for requests in flight after a signal, in seconds. Docker kills the daemon after ten,
+/// and the last checkpoint must come before that.
 pub const SHUTDOWN_GRACE_SECS: u64 = 8;
 
 pub const TOO_MANY_CONNECTIONS: Reject = Reject::new(503, "Too many connections. Try again later.");
@@ -237,7 +238,8 @@ pub const INTERNAL_ERROR: Reject = Reject::new(500, "Internal error. See the ser
 pub const DAMAGED_DATABASE: &str = ". If this repeats after a restart, the database is damaged: \
      check the disk, then run `mewsd salvage` with the same --dir or --config";
 
-/// Logged at a start with a database older than the files beside it. `alone`: no other node has any data.
+/// Logged at a start with a database older than the files beside it. `alone`: no other node has any
+/// data.
 pub fn older_database(alone: bool) -> &'static str {
     if alone {
         "the database was restored from a backup. Later writes are lost, because no other node has \
@@ -248,7 +250,8 @@ pub fn older_database(alone: bool) -> &'static str {
     }
 }
 
-/// Logged at a start with an empty database, if the node had another one before. `alone`: no other node has any data.
+/// Logged at a start with an empty database, if the node had another one before. `alone`: no other
+/// node has any data.
 pub fn new_database(alone: bool) -> &'static str {
     if alone {
         "the database is new and empty. Earlier objects are lost, because no other node has \
@@ -259,7 +262,8 @@ pub fn new_database(alone: bool) -> &'static str {
     }
 }
 
-/// Logged at a start after the machine stopped with unsynced changes. `alone`: no other node has any data.
+/// Logged at a start after the machine stopped with unsynced changes. `alone`: no other node has
+/// any data.
 pub fn unsynced_lost(alone: bool) -> &'static str {
     if alone {
         "the machine went down with metadata_fsync = false. Writes acknowledged in the last second \
@@ -377,8 +381,8 @@ pub fn encryption_keys_missing(ids: &str) -> String {
     )
 }
 
-/// Logged for a connection to a distant node, if the kernel's buffers of `buffer` bytes make it slower than
-/// a gigabit line.
+/// Logged for a connection to a distant node, if the kernel's buffers of `buffer` bytes make it
+/// slower than a gigabit line.
 pub fn slow_connection(address: &str, rtt: Duration, buffer: u64) -> Option<String> {
     // The kernel's own records take about half of a buffer. Bytes per microsecond are MB/s.
     let speed = u128::from(buffer / 2) / rtt.as_micros().max(1);

@@ -23,8 +23,8 @@ pub enum Moment {
     },
 }
 
-/// Parses an age such as `2d` or `2 days ago`, the name of a snapshot, or a time in ISO 8601. A time may lack its last
-/// parts, and is in UTC unless it has a zone.
+/// Parses an age such as `2d` or `2 days ago`, the name of a snapshot, or a time in ISO 8601. A
+/// time may lack its last parts, and is in UTC unless it has a zone.
 pub fn parse_moment(text: &str) -> Result<Moment, String> {
     let text = text.trim();
     if let Some(number) = find_bare_number(text) {
@@ -35,7 +35,8 @@ pub fn parse_moment(text: &str) -> Result<Moment, String> {
     period.or_else(age).ok_or_else(|| format!("invalid time; examples: {TIME_EXAMPLES}"))
 }
 
-/// Parses a day, or a time with its zone. For files, where no note tells the author how the time is understood.
+/// Parses a day, or a time with its zone. For files, where no note tells the author how the time is
+/// understood.
 pub fn parse_fixed_time(text: &str) -> Option<Timestamp> {
     if lacks_zone(text) {
         return None;
@@ -43,7 +44,8 @@ pub fn parse_fixed_time(text: &str) -> Option<Timestamp> {
     parse_period(text).map(|(first, _)| first)
 }
 
-/// Whether the text has a time of day without a zone, which its author may have meant as local time.
+/// Whether the text has a time of day without a zone, which its author may have meant as local
+/// time.
 pub fn lacks_zone(text: &str) -> bool {
     let (local, zone) = split_zone(text.trim());
     local.contains(':') && zone.is_empty()
@@ -110,8 +112,8 @@ pub fn find_bare_number(text: &str) -> Option<u64> {
     text.trim().parse().ok().filter(|number| *number > 0)
 }
 
-/// People who leave out the unit mean days, but scripts have always got seconds. Returns the warning for a script, and
-/// fails at a terminal.
+/// People who leave out the unit mean days, but scripts have always got seconds. Returns the
+/// warning for a script, and fails at a terminal.
 pub fn check_bare_number(number: u64, is_terminal: bool) -> Result<String, String> {
     if is_terminal {
         return Err(format!("{number} needs a unit, such as {number}d, {number}h or {number}s"));

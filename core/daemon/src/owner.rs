@@ -1,5 +1,5 @@
-//! The owner of a data directory. Its blocks belong to one node and one metadata database. To any other, all of them
-//! look orphaned.
+//! The owner of a data directory. Its blocks belong to one node and one metadata database. To any
+//! other, all of them look orphaned.
 
 use mews_base::id::{DatabaseId, NodeId};
 
@@ -35,8 +35,8 @@ impl DataDirOwner {
         format!("{} {}{database}\n", self.node, self.start_count)
     }
 
-    /// Checks that `node` may use the data directory `dir` with `database`. Fails with [`StartupError::ForeignDataDir`] if the
-    /// directory belongs to another node or database.
+    /// Checks that `node` may use the data directory `dir` with `database`. Fails with
+    /// [`StartupError::ForeignDataDir`] if the directory belongs to another node or database.
     pub fn check(self, dir: &str, node: NodeId, database: DatabaseId) -> Result<(), StartupError> {
         let of = if self.node != node {
             format!("node {}, not to this node {node}", self.node)

@@ -1,20 +1,25 @@
-//! Chooses the thread for a read of one object, by the time that the database has lately waited for its disk.
+//! Chooses the thread for a read of one object, by the time that the database has lately waited for
+//! its disk.
 //!
-//! A read takes microseconds from the page cache, so a worker thread does it at once. A miss takes about 0.1 ms on an SSD
-//! and up to 30 ms on a hard disk. The worker serves nobody meanwhile, and cannot abandon the read.
+//! A read takes microseconds from the page cache, so a worker thread does it at once. A miss takes
+//! about 0.1 ms on an SSD and up to 30 ms on a hard disk. The worker serves nobody meanwhile, and
+//! cannot abandon the read.
 
 use std::time::Duration;
 
-/// About the cost of passing a read to another thread. Workers read while the average read waits less than this.
+/// About the cost of passing a read to another thread. Workers read while the average read waits
+/// less than this.
 const WAIT_PER_READ: Duration = Duration::from_micros(25);
 
 /// Lets a few fast misses come in a row.
 const DEBT_TOLERATED: Duration = Duration::from_millis(1);
 
-/// A disk is slow if two misses in a row take this long. A single one may have waited for the processor.
+/// A disk is slow if two misses in a row take this long. A single one may have waited for the
+/// processor.
 const SLOW_MISS_MIN: Duration = Duration::from_micros(500);
 
-/// A worker waits for a slow disk at most once in this many reads, and a database in memory is soon read directly again.
+/// A worker waits for a slow disk at most once in this many reads, and a database in memory is soon
+/// read directly again.
 const READS_AFTER_SLOW_MISS: u32 = 256;
 
 /// The reads of all threads that have missed the kernel's page cache.
@@ -40,7 +45,8 @@ impl PageMisses {
         self.unfinished -= 1;
     }
 
-    /// Counts a read, and returns whether a worker may do it. During a miss none may, because the disk may hang.
+    /// Counts a read, and returns whether a worker may do it. During a miss none may, because the
+    /// disk may hang.
     pub fn admit_inline_read(&mut self) -> bool {
         let is_admitted = self.unfinished == 0 && self.debt <= DEBT_TOLERATED;
         self.debt = self.debt.saturating_sub(WAIT_PER_READ);
@@ -52,7 +58,8 @@ impl PageMisses {
 mod tests {
     use super::*;
 
-    /// For each miss of so many microseconds: how many of the following `reads` go to other threads.
+    /// For each miss of so many microseconds: how many of the following `reads` go to other
+    /// threads.
     fn count_diverted(micros: &[u64], reads: usize) -> Vec<usize> {
         let mut misses = PageMisses::default();
         let count = |micros: &u64| {

@@ -6,7 +6,8 @@ use crate::startup::StartupError;
 
 /// Quickstart's directory without `--dir`.
 pub const DEFAULT_DIR: &str = "./mews-data";
-/// The directory of the node of a package or a container. Commands other than `quickstart` use it without [`DEFAULT_DIR`].
+/// The directory of the node of a package or a container. Commands other than `quickstart` use it
+/// without [`DEFAULT_DIR`].
 pub const SYSTEM_DIR: &str = "/var/lib/mews";
 /// The configuration of the node of a package.
 pub const SYSTEM_CONFIG: &str = "/etc/mews/mews.toml";
@@ -21,14 +22,15 @@ pub const CREDENTIALS: &str = "credentials";
 /// In quickstart's directory: the token of the Admin API. [`SECRET_MODE`].
 pub const ADMIN_TOKEN: &str = "admin.token";
 
-/// In the metadata directory: the URL of the Admin API, from [`crate::messages::admin_url`]. `mews --dir` reads it
-/// in [`META_DIR`].
+/// In the metadata directory: the URL of the Admin API, from [`crate::messages::admin_url`].
+/// `mews --dir` reads it in [`META_DIR`].
 pub const ADMIN_URL: &str = "admin.url";
 /// In the metadata directory: the lock that keeps a second daemon out.
 pub const LOCK_FILE: &str = "mews.lock";
 /// In the metadata directory: the database. It contains secrets, so [`SECRET_MODE`].
 pub const DATABASE: &str = "db.redb";
-/// In the metadata directory: changes that the database's file lacks. It contains secrets, so [`SECRET_MODE`].
+/// In the metadata directory: changes that the database's file lacks. It contains secrets, so
+/// [`SECRET_MODE`].
 pub const JOURNAL: &str = "journal";
 /// In the metadata directory: a journal that did not belong to the database beside it.
 pub const FOREIGN_JOURNAL: &str = "journal.foreign";
@@ -42,15 +44,18 @@ pub const SALVAGE_MARKER: &str = "salvage-database";
 pub const ABORT_MARKER: &str = "aborted";
 /// In the metadata directory: the node's private key, hexadecimal. [`SECRET_MODE`].
 pub const NODE_KEY: &str = "node_key";
-/// In the metadata directory: the secret shared by all nodes of the cluster, hexadecimal. [`SECRET_MODE`].
+/// In the metadata directory: the secret shared by all nodes of the cluster, hexadecimal.
+/// [`SECRET_MODE`].
 pub const RPC_SECRET: &str = "rpc_secret";
-/// In the metadata directory: a key for encrypted objects, which quickstart creates. [`SECRET_MODE`].
+/// In the metadata directory: a key for encrypted objects, which quickstart creates.
+/// [`SECRET_MODE`].
 pub const ENCRYPTION_KEY: &str = "encryption_key";
 /// In the metadata directory: the self-signed certificate for TLS, as PEM.
 pub const TLS_CERTIFICATE: &str = "tls-certificate.pem";
 /// In the metadata directory: its private key, as PEM. [`SECRET_MODE`].
 pub const TLS_KEY: &str = "tls-key.pem";
-/// In the metadata directory: the layouts, in the format of [`mews_cluster::node::StateFile::Layout`].
+/// In the metadata directory: the layouts, in the format of
+/// [`mews_cluster::node::StateFile::Layout`].
 pub const LAYOUT_FILE: &str = "cluster_layout";
 /// In the metadata directory: the peers, in the format of [`mews_cluster::node::StateFile::Peers`].
 pub const PEERS_FILE: &str = "peers";
@@ -58,7 +63,8 @@ pub const PEERS_FILE: &str = "peers";
 pub const KEYRING_FILE: &str = "keyring";
 /// In the metadata directory: the ID of the invitation with which the node has completed its join.
 pub const JOINED_FILE: &str = "joined";
-/// In the metadata directory, until a join is complete: a [`JoinProgress`](crate::join::JoinProgress). [`SECRET_MODE`].
+/// In the metadata directory, until a join is complete: a
+/// [`JoinProgress`](crate::join::JoinProgress). [`SECRET_MODE`].
 pub const JOINING_FILE: &str = "joining";
 /// In the metadata directory: a [`LastStart`](crate::folder::LastStart).
 pub const LAST_START_FILE: &str = "last-start";
@@ -67,23 +73,24 @@ pub const LAST_STOP_FILE: &str = "last-stop";
 /// The files of the history, in the metadata directory.
 pub const HISTORY_DIR: &str = "history";
 
-/// In the metadata directory: a folder of files without contents. They keep space and inodes for the time when another
-/// program has filled the disk.
+/// In the metadata directory: a folder of files without contents. They keep space and inodes for
+/// the time when another program has filled the disk.
 pub const BALLAST_DIR: &str = "ballast";
 
-/// In each data directory: the lock that keeps a second daemon out. Its name differs from [`LOCK_FILE`], because one
-/// directory may be both.
+/// In each data directory: the lock that keeps a second daemon out. Its name differs from
+/// [`LOCK_FILE`], because one directory may be both.
 pub const DATA_LOCK: &str = "mews-data.lock";
 
-/// In the metadata directory and in each data directory: a [`DataDirOwner`](crate::owner::DataDirOwner). The data directories need
-/// it, too, because a restore of an older database replaces the whole metadata directory.
+/// In the metadata directory and in each data directory: a
+/// [`DataDirOwner`](crate::owner::DataDirOwner). The data directories need it, too, because a
+/// restore of an older database replaces the whole metadata directory.
 pub const OWNER_FILE: &str = "mews-starts";
 
 /// In each data directory, after a ban: a [`mews_cluster::trust::BanMark`].
 pub const BAN_MARK_FILE: &str = "mews-ban";
 
-/// In the metadata directory, unless configured otherwise: snapshots of the database. Each is a directory with a file
-/// [`DATABASE`].
+/// In the metadata directory, unless configured otherwise: snapshots of the database. Each is a
+/// directory with a file [`DATABASE`].
 pub const SNAPSHOTS_DIR: &str = "snapshots";
 
 /// In the directory of snapshots: the unfinished one.
@@ -101,8 +108,8 @@ pub fn parse_snapshot_name(name: &str) -> Option<Timestamp> {
     (snapshot_name(at) == name).then_some(at)
 }
 
-/// The name of the snapshot that precedes a migration: `2026-03-01T12-00-00.000Z-before-0.3.0`. It is not one of
-/// [`parse_snapshot_name`], so later snapshots do not replace it.
+/// The name of the snapshot that precedes a migration: `2026-03-01T12-00-00.000Z-before-0.3.0`. It
+/// is not one of [`parse_snapshot_name`], so later snapshots do not replace it.
 pub fn upgrade_snapshot_name(at: Timestamp) -> String {
     format!("{}-before-{VERSION}", snapshot_name(at))
 }
@@ -142,8 +149,8 @@ pub enum DirState {
     Existing,
 }
 
-/// Whether file systems, NAS or desktops create this name by themselves, such as `.snapshots`, `@eaDir`, `#recycle` or
-/// `$RECYCLE.BIN`.
+/// Whether file systems, NAS or desktops create this name by themselves, such as `.snapshots`,
+/// `@eaDir`, `#recycle` or `$RECYCLE.BIN`.
 pub fn is_system_entry(name: &str) -> bool {
     const NAMES: [&str; 6] = [
         "lost+found",
@@ -156,8 +163,8 @@ pub fn is_system_entry(name: &str) -> bool {
     NAMES.contains(&name) || name.starts_with(['.', '@', '#', '$'])
 }
 
-/// Checks the names in quickstart's directory. A directory with other files is refused, because `--dir` is probably
-/// mistyped.
+/// Checks the names in quickstart's directory. A directory with other files is refused, because
+/// `--dir` is probably mistyped.
 pub fn inspect_dir(dir: &str, names: &[String]) -> Result<DirState, StartupError> {
     if names.iter().any(|name| name == META_DIR) {
         return Ok(DirState::Existing);

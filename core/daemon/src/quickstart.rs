@@ -1,7 +1,7 @@
 //! Prepares a store for `quickstart`: a bucket, an access key and its permissions.
 //!
-//! Every start ensures the bucket and the key given by name. Defaults are only created at the first start, so that a
-//! start never restores what a user has deleted.
+//! Every start ensures the bucket and the key given by name. Defaults are only created at the first
+//! start, so that a start never restores what a user has deleted.
 
 use std::sync::{Arc, OnceLock};
 
@@ -33,8 +33,8 @@ pub const KEY_NAME: &str = "quickstart";
 /// The default bucket of a first start.
 pub const DEFAULT_BUCKET: &str = "default";
 
-/// Makes a bucket available at `BUCKET.localhost`. Browsers and resolvers map all names below it to this machine (RFC
-/// 6761, section 6.3).
+/// Makes a bucket available at `BUCKET.localhost`. Browsers and resolvers map all names below it to
+/// this machine (RFC 6761, section 6.3).
 pub const ROOT_DOMAIN: &str = "localhost";
 
 /// Makes a bucket's website available at `BUCKET.web.localhost`.
@@ -66,8 +66,8 @@ pub struct QuickstartOptions {
     pub buckets: Vec<WantedBucket>,
     /// `--access-key` and `--secret-key`.
     pub key: Option<KeyPair>,
-    /// `MINIO_ROOT_USER` and `MINIO_ROOT_PASSWORD`, or why they are invalid. Only a store that has never had a key uses
-    /// them: an existing one may share its environment with a MinIO.
+    /// `MINIO_ROOT_USER` and `MINIO_ROOT_PASSWORD`, or why they are invalid. Only a store that has
+    /// never had a key uses them: an existing one may share its environment with a MinIO.
     pub minio_key: Option<Result<KeyPair, String>>,
     /// A random key, for a first start without `--access-key`.
     pub random_key: KeyPair,
@@ -106,8 +106,8 @@ impl From<StoreError> for QuickstartError {
     }
 }
 
-/// Decides whether the start fails. A node of a larger cluster starts anyway if other nodes do not answer, because they
-/// may start later.
+/// Decides whether the start fails. A node of a larger cluster starts anyway if other nodes do not
+/// answer, because they may start later.
 pub fn check_result(
     view: &View,
     result: Result<QuickstartOutcome, QuickstartError>,
@@ -141,8 +141,8 @@ pub fn create_task(
     (task.with_origin(origin), result)
 }
 
-/// Ensures that the key and the bucket exist. A new bucket and its key are created in one commit, so a crash leaves
-/// both or neither.
+/// Ensures that the key and the bucket exist. A new bucket and its key are created in one commit,
+/// so a crash leaves both or neither.
 pub async fn prepare_store(
     cx: &Cx,
     options: QuickstartOptions,
@@ -230,8 +230,8 @@ enum FoundKey {
     Live(KeyPair, Box<AccessKeyRow>),
 }
 
-/// Finds the requested key, or the one of an earlier quickstart. A node that has lost its database asks the others
-/// before it treats a key as missing.
+/// Finds the requested key, or the one of an earlier quickstart. A node that has lost its database
+/// asks the others before it treats a key as missing.
 async fn find_key(cx: &Cx, options: &QuickstartOptions) -> Result<FoundKey, QuickstartError> {
     let Some(key) = &options.key else {
         return find_quickstart_key(cx).await;
@@ -308,7 +308,8 @@ async fn scan_for_key(cx: &Cx, confirmed: bool) -> Result<FoundKey, QuickstartEr
     Ok(found)
 }
 
-/// The bucket to print with the key: [`DEFAULT_BUCKET`] if the key may use it, otherwise the first by name.
+/// The bucket to print with the key: [`DEFAULT_BUCKET`] if the key may use it, otherwise the first
+/// by name.
 async fn find_bucket_to_show(
     cx: &Cx,
     row: &AccessKeyRow,
@@ -541,8 +542,8 @@ mod tests {
         assert_eq!(refused, Err(QuickstartError::OtherSecret("me".to_owned())));
         assert_eq!(world.commits, 1);
     }
-    /// A restart with an empty database, in a cluster that has the bucket. If the node created the bucket again, its
-    /// later commit would win everywhere.
+    /// A restart with an empty database, in a cluster that has the bucket. If the node created the
+    /// bucket again, its later commit would win everywhere.
     #[test]
     fn a_bucket_of_the_cluster_is_never_replaced() {
         let mut cluster = Cluster::replicated(3);

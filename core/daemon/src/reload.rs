@@ -11,10 +11,12 @@ pub struct Reloaded {
     pub need_restart: Vec<&'static str>,
 }
 
-/// Copies the options that tasks read anew each time from `new` to `running`. Compares the others with `started`.
+/// Copies the options that tasks read anew each time from `new` to `running`. Compares the others
+/// with `started`.
 pub fn reload_options(running: &mut Config, started: &Setup, new: &Setup) -> Reloaded {
     let mut reloaded = Reloaded::default();
-    // The pattern names all fields, so a new option does not compile until it is in one of the lists.
+    // The pattern names all fields, so a new option does not compile until it is in one of the
+    // lists.
     macro_rules! compare {
         ($kind:ident, $old:expr, $new:expr;
          apply: $($live:ident $live_name:literal),*;

@@ -24,8 +24,8 @@ use crate::{
 /// Everything that a start needs, validated.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// Quickstart's directory, which also contains its credentials. `None` with a configuration file, which names each
-    /// directory.
+    /// Quickstart's directory, which also contains its credentials. `None` with a configuration
+    /// file, which names each directory.
     pub quickstart_dir: Option<String>,
     /// The directory of the database, the keys and the node's state files.
     pub metadata_dir: String,
@@ -43,19 +43,22 @@ pub struct Setup {
     pub web: Option<Listen>,
     /// For other nodes.
     pub rpc: Listen,
-    /// Whether that port moves from loopback to all interfaces once the node has invited another machine.
+    /// Whether that port moves from loopback to all interfaces once the node has invited another
+    /// machine.
     pub opens_rpc_on_invitation: bool,
     pub join: Option<JoinOptions>,
     pub admin: Option<Listen>,
     pub tls: Option<Tls>,
-    /// The address at which other nodes reach this one, `HOST:PORT`, if it differs from that of the socket.
+    /// The address at which other nodes reach this one, `HOST:PORT`, if it differs from that of the
+    /// socket.
     pub rpc_public: Option<String>,
     /// The first nodes to contact.
     pub bootstrap: Vec<Contact>,
-    /// The secret shared by all nodes of the cluster. The default is in the file [`plan::RPC_SECRET`], created at the
-    /// first start.
+    /// The secret shared by all nodes of the cluster. The default is in the file
+    /// [`plan::RPC_SECRET`], created at the first start.
     pub rpc_secret: Option<[u8; 32]>,
-    /// The unrestricted token of the Admin API. The default is in the file [`plan::ADMIN_TOKEN`], if `home` is set.
+    /// The unrestricted token of the Admin API. The default is in the file [`plan::ADMIN_TOKEN`],
+    /// if `home` is set.
     pub admin_token: Option<String>,
     /// The token that can only read metrics.
     pub metrics_token: Option<String>,
@@ -104,14 +107,16 @@ impl Setup {
         self.apis().chain(self.tls_apis()).any(|(each, _)| each == api)
     }
 
-    /// Whether websites have the address of the S3 API, for TLS or for plain HTTP. One listener then serves both.
+    /// Whether websites have the address of the S3 API, for TLS or for plain HTTP. One listener
+    /// then serves both.
     pub fn shares_port(&self, is_secure: bool) -> bool {
         let all: Vec<_> = if is_secure { self.tls_apis().collect() } else { self.apis().collect() };
         let find = |api| all.iter().find(|(each, _)| *each == api).map(|(_, at)| at.address);
         find(Api::S3).is_some_and(|s3| s3.port() != 0 && find(Api::Web) == Some(s3))
     }
 
-    /// The maximum number of client connections of each port of an API. The ports of websites share theirs.
+    /// The maximum number of client connections of each port of an API. The ports of websites share
+    /// theirs.
     pub fn max_connections(&self, api: Api, bounds: &ResourceLimits) -> usize {
         let has_web_port = (self.web.is_some() && !self.shares_port(false))
             || (self.tls_apis().any(|(each, _)| each == Api::Web) && !self.shares_port(true));
@@ -127,8 +132,8 @@ impl Setup {
     }
 }
 
-/// The maximum number of an API's connections that are unproven. The others are reserved for clients that were served
-/// before.
+/// The maximum number of an API's connections that are unproven. The others are reserved for
+/// clients that were served before.
 pub fn max_unproven(connections: usize) -> usize {
     connections.div_ceil(2)
 }
@@ -143,8 +148,8 @@ pub fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
     address.map_err(|_| "expected IP:PORT, localhost:PORT or :PORT".to_owned())
 }
 
-/// A message for each option whose address equals that of an earlier one. Port 0 selects any free port, so it never
-/// conflicts.
+/// A message for each option whose address equals that of an earlier one. Port 0 selects any free
+/// port, so it never conflicts.
 pub(super) fn list_address_conflicts(all: &[(&str, SocketAddr)]) -> impl Iterator<Item = String> {
     all.iter().enumerate().filter_map(|(at, (option, address))| {
         let (other, _) = all[..at].iter().find(|(_, each)| each == address && each.port() != 0)?;
@@ -158,7 +163,8 @@ pub struct Listen {
     /// The option or configuration key of the address, for messages.
     pub option: &'static str,
     pub address: SocketAddr,
-    /// Whether the daemon starts without this listener if it fails, because no user has requested it.
+    /// Whether the daemon starts without this listener if it fails, because no user has requested
+    /// it.
     pub is_optional: bool,
 }
 

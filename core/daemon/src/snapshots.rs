@@ -12,7 +12,8 @@ pub const DAILY_DIR: &str = "metadata-snapshots";
 /// Tells a daily snapshot from an explicit one.
 const DAILY_SUFFIX: &str = "-daily";
 
-/// The name of a snapshot's folder: `2026-03-01T12-00-00.000Z`, or `2026-03-01T12-00-00.000Z-daily`.
+/// The name of a snapshot's folder: `2026-03-01T12-00-00.000Z`, or
+/// `2026-03-01T12-00-00.000Z-daily`.
 pub fn format_name(id: SnapshotId) -> String {
     plan::snapshot_name(id.at) + if id.is_daily { DAILY_SUFFIX } else { "" }
 }
@@ -33,12 +34,13 @@ pub struct Place {
     pub space: Space,
 }
 
-/// The place for a snapshot of a database of this size: on another device if there is one, and then the emptiest. A daily
-/// snapshot must leave as much space as it takes, because nobody has asked for it.
+/// The place for a snapshot of a database of this size: on another device if there is one, and then
+/// the emptiest. A daily snapshot must leave as much space as it takes, because nobody has asked
+/// for it.
 ///
 /// # Errors
-/// The reason, if that place is too full. The database's own device is no substitute, because its snapshot would replace
-/// the one that survives it.
+/// The reason, if that place is too full. The database's own device is no substitute, because its
+/// snapshot would replace the one that survives it.
 pub fn choose_place(places: &[Place], database_len: u64, is_daily: bool) -> Result<&Place, String> {
     let spare = |place: &Place| place.space.usable_bytes(None);
     let best = places.iter().max_by_key(|place| (place.is_other_device, spare(place)));

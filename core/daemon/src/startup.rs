@@ -181,7 +181,8 @@ pub enum StartupError {
         /// The owner of the blocks, if that is a node whose key is missing.
         former: Option<NodeId>,
     },
-    /// The disks have the mark of a ban that this node lacks, and that does not name it as a member.
+    /// The disks have the mark of a ban that this node lacks, and that does not name it as a
+    /// member.
     #[error(
         "this node has data of a cluster in which a ban has replaced the rpc_secret, but it lacks \
          the new secret. Run `mews node invite` at a node that has the ban, and `mewsd join` here. \

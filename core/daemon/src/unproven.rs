@@ -1,10 +1,10 @@
-//! Limits unproven connections: those of nodes before their handshake, and those of clients before their first
-//! successful request. At the limit, the oldest is closed instead of refusing the newest, because a real client proves
-//! itself soon.
+//! Limits unproven connections: those of nodes before their handshake, and those of clients before
+//! their first successful request. At the limit, the oldest is closed instead of refusing the
+//! newest, because a real client proves itself soon.
 //!
-//! Tenants share the places of proven connections. A connection beyond its tenant's share is served, but stays unproven.
-//! So one tenant may use nearly the whole port, and yet a newcomer finds room. Such a tenant loses
-//! its stalled connections first.
+//! Tenants share the places of proven connections. A connection beyond its tenant's share is
+//! served, but stays unproven. So one tenant may use nearly the whole port, and yet a newcomer
+//! finds room. Such a tenant loses its stalled connections first.
 //!
 //! Connections that have been idle for long keep their places only while the port has room.
 
@@ -19,7 +19,8 @@ use mews_base::id::Tenant;
 
 use crate::downloads::SILENCE_MIN;
 
-/// Connections are counted per network: an IPv4 address, or an IPv6 /64, the smallest allocation of a subscriber.
+/// Connections are counted per network: an IPv4 address, or an IPv6 /64, the smallest allocation of
+/// a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subnet(IpAddr);
 
@@ -80,8 +81,8 @@ impl<C> UnprovenConnections<C> {
         }
     }
 
-    /// Shares a port with so many connections between tenants. A margin stays for newcomers, and another one for
-    /// connections that are closing.
+    /// Shares a port with so many connections between tenants. A margin stays for newcomers, and
+    /// another one for connections that are closing.
     #[must_use]
     pub fn with_shares(self, connections: usize) -> Self {
         let margin = (connections / 8).min(64);
@@ -106,8 +107,9 @@ impl<C> UnprovenConnections<C> {
         (id, if crowded { self.evict_from_largest_group(stall_time) } else { None })
     }
 
-    /// Call it before [`Self::add`], for a port with so many `places`. Once three quarters are taken, removes the connection
-    /// to close: the one that has been idle for the longest time, if that is at least `idle_min`.
+    /// Call it before [`Self::add`], for a port with so many `places`. Once three quarters are
+    /// taken, removes the connection to close: the one that has been idle for the longest time, if
+    /// that is at least `idle_min`.
     pub fn evict_idle(
         &mut self,
         places: usize,
@@ -122,7 +124,8 @@ impl<C> UnprovenConnections<C> {
         if time < idle_min { None } else { self.remove(id) }
     }
 
-    /// Protects a connection from being closed. If all places are taken, it gets one of the tenant with the most.
+    /// Protects a connection from being closed. If all places are taken, it gets one of the tenant
+    /// with the most.
     pub fn prove(&mut self, id: u64, tenant: Tenant) {
         let Some(connection) = self.remove_unproven(id) else { return };
         let connection = Connection { group: Group::Tenant(tenant), ..connection };
@@ -143,7 +146,8 @@ impl<C> UnprovenConnections<C> {
         Some(())
     }
 
-    /// Removes a connection that has ended, or needs no limit any more. `None` if it was closed before.
+    /// Removes a connection that has ended, or needs no limit any more. `None` if it was closed
+    /// before.
     pub fn remove(&mut self, id: u64) -> Option<C> {
         self.remove_unproven(id).or_else(|| self.remove_proven(id)).map(|removed| removed.handle)
     }

@@ -1,11 +1,13 @@
-//! Limits the visitors of websites, over all ports. At the limit, a newcomer replaces the visitor that loses least.
+//! Limits the visitors of websites, over all ports. At the limit, a newcomer replaces the visitor
+//! that loses least.
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr, time::Duration};
 
 use crate::{downloads::SILENCE_MIN, unproven::Subnet};
 
-/// A handshake and a request may take this long, so a silent download yields before a younger connection. Otherwise, the
-/// six connections of a browser would replace each other while paused videos keep all other places.
+/// A handshake and a request may take this long, so a silent download yields before a younger
+/// connection. Otherwise, the six connections of a browser would replace each other while paused
+/// videos keep all other places.
 const ARRIVAL_TIME: Duration = Duration::from_secs(1);
 
 /// What a connection is doing, and for how long.
@@ -25,7 +27,8 @@ pub enum Activity {
 pub enum VisitorKind {
     /// A connection to a port for websites.
     Connection,
-    /// A request on the port of the S3 API. That port has its own rules for idle and unanswered connections.
+    /// A request on the port of the S3 API. That port has its own rules for idle and unanswered
+    /// connections.
     Request,
 }
 
@@ -49,7 +52,8 @@ impl<C> Visitors<C> {
         Self { places, last_id: 0, visitors: BTreeMap::new() }
     }
 
-    /// Returns the ID of a new visitor and, at the limit, the connection to close for it. `None` refuses the visitor.
+    /// Returns the ID of a new visitor and, at the limit, the connection to close for it. `None`
+    /// refuses the visitor.
     pub fn take_place(
         &mut self,
         kind: VisitorKind,
@@ -107,8 +111,9 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Takes all places for these visitors, each with the number of its network. Then busy newcomers of network 0 arrive
-    /// until one is refused. Returns the indexes of the replaced visitors.
+    /// Takes all places for these visitors, each with the number of its network. Then busy
+    /// newcomers of network 0 arrive until one is refused. Returns the indexes of the replaced
+    /// visitors.
     fn list_replaced(kind: VisitorKind, present: &[(u8, Activity)]) -> Vec<usize> {
         let mut visitors = Visitors::new(present.len());
         let activity = |index: &usize| present.get(*index).map_or(Busy, |(_, it)| *it);

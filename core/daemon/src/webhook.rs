@@ -23,7 +23,8 @@ impl fmt::Debug for Webhook {
     }
 }
 
-/// The value of the `Authorization` header for a token. Like MinIO, a text of two words is a value with its own scheme.
+/// The value of the `Authorization` header for a token. Like MinIO, a text of two words is a value
+/// with its own scheme.
 pub fn format_authorization(token: &str) -> String {
     if token.contains(' ') { token.to_owned() } else { format!("Bearer {token}") }
 }

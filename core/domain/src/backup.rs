@@ -1,4 +1,5 @@
-//! The reports of backups. Each is a setting of the cluster with a row of its own, so every node has all of them.
+//! The reports of backups. Each is a setting of the cluster with a row of its own, so every node
+//! has all of them.
 
 use std::time::Duration;
 
@@ -19,14 +20,16 @@ const PAGE_ROWS: usize = 32;
 /// which would mean "at once".
 pub const NEVER_OVERDUE: u64 = u64::MAX;
 
-/// The allowed time without a success, if the last run has failed and the owner has set none. A nightly run may fail once.
+/// The allowed time without a success, if the last run has failed and the owner has set none. A
+/// nightly run may fail once.
 const FAILING_TIME_MAX: Duration = Duration::from_hours(2 * 24);
 
 /// The state of a backup after its last reported run. The times are from the clocks of the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupReport {
-    /// The ID of the admin token to which the name belongs. `None` for the token of the configuration.
+    /// The ID of the admin token to which the name belongs. `None` for the token of the
+    /// configuration.
     pub token: Option<String>,
     pub first_run: Timestamp,
     pub last_run: Timestamp,

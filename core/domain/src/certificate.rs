@@ -1,7 +1,8 @@
-//! Rows of TLS certificates that the cluster gets by ACME: the account at the authority, the certificates with their
-//! private keys, and the orders. They are settings of the cluster, so every node has them: any of them can answer the
-//! authority, and all have the same certificate. Like the secrets of access keys, private keys are in the database and
-//! its snapshots, which only the daemon's user can read, and travel encrypted.
+//! Rows of TLS certificates that the cluster gets by ACME: the account at the authority, the
+//! certificates with their private keys, and the orders. They are settings of the cluster, so every
+//! node has them: any of them can answer the authority, and all have the same certificate. Like the
+//! secrets of access keys, private keys are in the database and its snapshots, which only the
+//! daemon's user can read, and travel encrypted.
 
 use mews_base::{id::NodeId, time::Timestamp};
 use mews_cluster::acme::{Account, Certificate, Challenge, Method};
@@ -43,7 +44,8 @@ pub struct OrderState {
     pub directory: Option<String>,
 }
 
-/// The renewal time of one certificate. It has a row of its own, so that it never overwrites a later certificate.
+/// The renewal time of one certificate. It has a row of its own, so that it never overwrites a
+/// later certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenewalPlan {
     /// The ID of the certificate.

@@ -15,8 +15,8 @@ pub fn format_client(head: &RequestHead, config: &Config) -> String {
     address.trim_prefix("::ffff:").to_owned()
 }
 
-/// The client's address, and whether it uses TLS. A proxy that the configuration names says so in `X-Forwarded-For`
-/// and `X-Forwarded-Proto`.
+/// The client's address, and whether it uses TLS. A proxy that the configuration names says so in
+/// `X-Forwarded-For` and `X-Forwarded-Proto`.
 pub fn resolve_client(head: &RequestHead, config: &Config) -> (Option<IpAddr>, bool) {
     let Ok(peer) = head.peer.parse::<SocketAddr>() else { return (None, false) };
     let proxies = config.trusted_proxies.as_deref().unwrap_or_default();

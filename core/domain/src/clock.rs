@@ -1,5 +1,6 @@
-//! Notices a jump of the clock, by the time that this node has stored last. The only storage node of a cluster has nobody
-//! to ask for the time. And after a power failure, all nodes may agree that it is 1970.
+//! Notices a jump of the clock, by the time that this node has stored last. The only storage node
+//! of a cluster has nobody to ask for the time. And after a power failure, all nodes may agree that
+//! it is 1970.
 
 mod wake_up;
 
@@ -136,7 +137,8 @@ fn are_far_apart(one: Timestamp, other: Timestamp) -> bool {
     one > other.after(CLOCK_JUMP_MAX) || other > one.after(CLOCK_JUMP_MAX)
 }
 
-/// The present time, while this node has no reason to doubt its clock. Schedules go by it, and holds and the trash end by it.
+/// The present time, while this node has no reason to doubt its clock. Schedules go by it, and
+/// holds and the trash end by it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrustedTime {
     date: Timestamp,
@@ -160,13 +162,15 @@ impl TrustedTime {
     }
 }
 
-/// Whether the wall clock matches the last known time. Doubt ends after 24 hours of uptime, so no job waits for ever.
+/// Whether the wall clock matches the last known time. Doubt ends after 24 hours of uptime, so no
+/// job waits for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockState {
     Trusted(TrustedTime),
     /// The clock is far behind this time, which is the last known one plus the uptime since.
     Behind(Timestamp),
-    /// The clock is far ahead of this time, or the node was off for long. No other nodes confirm the clock.
+    /// The clock is far ahead of this time, or the node was off for long. No other nodes confirm
+    /// the clock.
     Ahead(Timestamp),
 }
 

@@ -12,16 +12,19 @@ use crate::limits::is_xml_text;
 
 pub const RULES_MAX: usize = 100;
 
-/// The response headers that libraries in browsers read. `mews`, its import and the console expose them in their rules.
+/// The response headers that libraries in browsers read. `mews`, its import and the console expose
+/// them in their rules.
 pub const EXPOSED_HEADERS: &str = "ETag,Date,Accept-Ranges,Content-Range,Content-Encoding,\
      Content-Disposition,Location,Retry-After,x-amz-retry-after,x-amz-request-id,\
      x-amz-version-id,x-amz-delete-marker,x-amz-server-side-encryption,x-amz-checksum-crc32";
 
-/// The maximum size of all texts of a bucket's rules, each with `TEXT_OVERHEAD` extra bytes. Every request for the bucket
-/// reads its row. An S3 document may have as many bytes, so it always stays below this limit.
+/// The maximum size of all texts of a bucket's rules, each with `TEXT_OVERHEAD` extra bytes. Every
+/// request for the bucket reads its row. An S3 document may have as many bytes, so it always stays
+/// below this limit.
 pub const TEXT_MAX: usize = 64 << 10;
 
-/// The size that each text counts in addition to its bytes. In an XML document, the tags around it are longer.
+/// The size that each text counts in addition to its bytes. In an XML document, the tags around it
+/// are longer.
 const TEXT_OVERHEAD: usize = 8;
 
 /// In characters.

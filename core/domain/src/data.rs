@@ -21,19 +21,22 @@ use mews_store::{
 
 use crate::notification::EventContext;
 
-/// The location of an object, whether or not it exists, and the bucket settings that apply to its writes.
+/// The location of an object, whether or not it exists, and the bucket settings that apply to its
+/// writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub bucket: BucketId,
     /// The index shard that the key falls into.
     pub shard: u16,
-    /// The ring position of the shard, and of all the object's rows except block references and counts.
+    /// The ring position of the shard, and of all the object's rows except block references and
+    /// counts.
     pub position: Position,
     /// The key of its row in [`Table::Object`].
     pub row_key: Vec<u8>,
     /// Where the bucket keeps versions written now, if it has versioning.
     pub slot: Option<VersionSlot>,
-    /// The last change of the bucket's rules that the writer knows. `None` if the write does not depend on them.
+    /// The last change of the bucket's rules that the writer knows. `None` if the write does not
+    /// depend on them.
     pub rules_stamp: Option<Stamp>,
     /// The lock of versions written now.
     pub lock: Option<Lock>,
@@ -156,7 +159,8 @@ impl Target {
     }
 }
 
-/// Removes a block reference if only one node has ever held it. Otherwise, replaces it with a tombstone.
+/// Removes a block reference if only one node has ever held it. Otherwise, replaces it with a
+/// tombstone.
 pub fn drop_reference_op(view: &View, block: Hash, data: VersionId) -> Op {
     let key = key::block_ref(block, data);
     if quorum::has_single_source(view, Position::of_block(block)) {

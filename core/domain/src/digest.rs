@@ -97,7 +97,8 @@ pub fn to_hex(bytes: &[u8]) -> String {
     String::from_utf8(text).expect("ASCII")
 }
 
-/// The ETag of a multipart object, without quotes: the MD5 of the parts' MD5s, then `-` and the number of parts.
+/// The ETag of a multipart object, without quotes: the MD5 of the parts' MD5s, then `-` and the
+/// number of parts.
 pub fn multipart_etag<'a>(parts: impl IntoIterator<Item = &'a [u8; 16]>) -> String {
     let mut digest = Md5::new();
     let mut count = 0u32;
@@ -108,8 +109,8 @@ pub fn multipart_etag<'a>(parts: impl IntoIterator<Item = &'a [u8; 16]>) -> Stri
     format!("{}-{count}", hex::encode(digest.finalize()))
 }
 
-/// The composite checksum of a multipart object: the checksum of the parts' checksums. `None` if a part's value does
-/// not fit the algorithm.
+/// The composite checksum of a multipart object: the checksum of the parts' checksums. `None` if a
+/// part's value does not fit the algorithm.
 pub fn composite_checksum<'a>(
     algorithm: Algorithm,
     parts: impl IntoIterator<Item = &'a [u8]>,
@@ -124,8 +125,9 @@ pub fn composite_checksum<'a>(
     Some(Checksum { scope: Scope::Composite, ..hasher.finish() })
 }
 
-/// The full-object checksum of a multipart object, from each part's checksum and length. `None` if a part's value does
-/// not fit the algorithm, and for algorithms whose values cannot be combined (all but the CRCs).
+/// The full-object checksum of a multipart object, from each part's checksum and length. `None` if
+/// a part's value does not fit the algorithm, and for algorithms whose values cannot be combined
+/// (all but the CRCs).
 pub fn combine_crcs<'a>(
     algorithm: Algorithm,
     parts: impl IntoIterator<Item = (&'a [u8], u64)>,
@@ -149,8 +151,9 @@ pub fn combine_crcs<'a>(
     Some(Checksum::new(algorithm, Scope::FullObject, crc_bytes(algorithm, whole)))
 }
 
-/// Arithmetic modulo the polynomial of a CRC, with reflected bits. `crc_fast::checksum_combine` squares a matrix for each
-/// bit of each length, which is too slow for 10,000 parts in a task that cannot yield.
+/// Arithmetic modulo the polynomial of a CRC, with reflected bits. `crc_fast::checksum_combine`
+/// squares a matrix for each bit of each length, which is too slow for 10,000 parts in a task that
+/// cannot yield.
 #[derive(Clone, Copy)]
 struct CrcPolynomial {
     bits: u64,
@@ -180,7 +183,8 @@ impl CrcPolynomial {
         product
     }
 
-    /// The factor by which `len` more bytes change the CRC of those before them: x to the power of their bits.
+    /// The factor by which `len` more bytes change the CRC of those before them: x to the power of
+    /// their bits.
     fn compute_shift(self, mut len: u64) -> u64 {
         let mut factor = self.one;
         let mut square = self.one >> 8;
@@ -199,7 +203,8 @@ fn crc_bytes(algorithm: Algorithm, value: u64) -> Vec<u8> {
     value.to_be_bytes()[8 - algorithm.digest_len()..].to_vec()
 }
 
-/// The entity tag of a multipart object, from those of its parts; `None` if one of them is not an MD5.
+/// The entity tag of a multipart object, from those of its parts; `None` if one of them is not an
+/// MD5.
 pub fn combine_etags<'a>(etags: impl Iterator<Item = &'a str>) -> Option<String> {
     let md5 = |etag: &str| {
         let mut md5 = [0; 16];

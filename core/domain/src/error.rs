@@ -20,7 +20,8 @@ pub enum Error {
     NoSuchAlias(String),
     /// A bucket keeps its last name: without one, nobody could reach its objects.
     LastAlias,
-    /// The key keeps these permissions for a prefix, because it has them for this shorter one, or for the whole bucket.
+    /// The key keeps these permissions for a prefix, because it has them for this shorter one, or
+    /// for the whole bucket.
     BroaderGrant(Option<String>, mews_store::table::access::Permissions),
     /// A collection is full. The text names the limit, and what to do.
     Limit(String),

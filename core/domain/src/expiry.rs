@@ -1,4 +1,5 @@
-//! Warns of access keys and admin tokens that are about to expire. No use of them is recorded, so the operator decides.
+//! Warns of access keys and admin tokens that are about to expire. No use of them is recorded, so
+//! the operator decides.
 
 use std::time::Duration;
 
@@ -27,10 +28,12 @@ const SHORT_TERM: Duration = Duration::from_hours(30 * 24);
 /// Clients compute the date by their own clocks, so one of exactly 30 days may be a little later.
 const CLIENT_CLOCK_LEAD: Duration = Duration::from_hours(1);
 
-/// The warning lasts this long before the expiry. It lasts as long after it, so that no alert calls the expiry a cure.
+/// The warning lasts this long before the expiry. It lasts as long after it, so that no alert calls
+/// the expiry a cure.
 const WARNING_TIME: Duration = Duration::from_hours(14 * 24);
 
-/// A key or a token in a sentence. The console offers text in backticks as a command, so a name must have none.
+/// A key or a token in a sentence. The console offers text in backticks as a command, so a name
+/// must have none.
 pub fn label_credential(id: &str, name: &str) -> String {
     if name.is_empty() { id.to_owned() } else { name.replace('`', "'") }
 }

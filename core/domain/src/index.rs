@@ -16,14 +16,15 @@ pub fn is_outgrown(view: &View, shards: u16) -> bool {
     is_more && usize::from(shards) < 2 * view.ring.storage_nodes()
 }
 
-/// Whether this node may not know of a move: it has lost rows, or had no role when the move was announced.
+/// Whether this node may not know of a move: it has lost rows, or had no role when the move was
+/// announced.
 pub fn may_have_missed_reshard(view: &View) -> bool {
     let lacks_rows = view.recovering || view.complete_version < view.ring.version();
     lacks_rows && is_outgrown(view, view.config.index_shards)
 }
 
-/// Whether a move may have frozen keys since the bucket's row was read without one. A move first notifies all nodes,
-/// and then waits twice as long as this function allows.
+/// Whether a move may have frozen keys since the bucket's row was read without one. A move first
+/// notifies all nodes, and then waits twice as long as this function allows.
 pub fn may_reshard_have_begun(view: &View, read_at: Instant, now: Instant) -> bool {
     may_have_missed_reshard(view)
         || view
@@ -38,8 +39,8 @@ pub async fn read_local_row(cx: &Cx, id: BucketId) -> Result<Option<BucketRow>, 
     row.transpose().map_err(PeerError::Store)
 }
 
-/// The bucket's row as a read quorum of this old shard knows it, merged with `known`. Every step of a move is on a write
-/// quorum of each shard. Also updates the local row if it is outdated.
+/// The bucket's row as a read quorum of this old shard knows it, merged with `known`. Every step of
+/// a move is on a write quorum of each shard. Also updates the local row if it is outdated.
 pub async fn read_row_at_shard(
     cx: &Cx,
     (bucket, known): (BucketId, &BucketRow),
@@ -92,8 +93,8 @@ impl ListKind {
     }
 }
 
-/// One page of a listing, from the shards in which its keys are. During a move, a majority must have confirmed `row`
-/// since the request began.
+/// One page of a listing, from the shards in which its keys are. During a move, a majority must
+/// have confirmed `row` since the request began.
 pub async fn list_page(
     cx: &Cx,
     row: &BucketRow,

@@ -144,7 +144,8 @@ pub async fn create(
     }
 }
 
-/// Merges a key's row on every reachable node. The caller must read the row again to detect a refusal by a guard.
+/// Merges a key's row on every reachable node. The caller must read the row again to detect a
+/// refusal by a guard.
 pub async fn write_row(
     cx: &Cx,
     id: &str,
@@ -164,7 +165,8 @@ pub async fn update(cx: &Cx, id: &str, settings: &KeySettings) -> Result<AccessK
     edit_row(cx, id, change).await
 }
 
-/// Replaces the secret. The present one stays valid until `overlap_end`, and all earlier ones end now.
+/// Replaces the secret. The present one stays valid until `overlap_end`, and all earlier ones end
+/// now.
 pub async fn rotate_secret(
     cx: &Cx,
     id: &str,
@@ -266,8 +268,8 @@ pub async fn grant_permissions(
     edit_permissions(cx, bucket, id, change).await
 }
 
-/// Removes permissions for a bucket or a prefix, and for all longer prefixes. Then fails if a broader grant still gives
-/// one of them.
+/// Removes permissions for a bucket or a prefix, and for all longer prefixes. Then fails if a
+/// broader grant still gives one of them.
 pub async fn revoke_permissions(
     cx: &Cx,
     bucket: BucketId,

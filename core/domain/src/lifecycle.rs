@@ -12,7 +12,8 @@ use mews_store::table::{
 
 pub const DAY_MILLIS: u64 = 24 * 3600 * 1000;
 
-/// Longer than a write takes, and than clocks differ. The tombstone of an expiry is dated back by this time.
+/// Longer than a write takes, and than clocks differ. The tombstone of an expiry is dated back by
+/// this time.
 pub const TOMBSTONE_BACKDATING: Duration = Duration::from_mins(10);
 
 /// An object version, delete marker or upload that a rule may remove.
@@ -24,7 +25,8 @@ pub struct LifecycleItem<'a> {
     pub size: Option<u64>,
     /// `None` for delete markers and uploads.
     pub tags: Option<&'a Tags>,
-    /// The start of a rule's days: the write or replacement of the version, or the creation of the upload.
+    /// The start of a rule's days: the write or replacement of the version, or the creation of the
+    /// upload.
     pub since: Timestamp,
 }
 

@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 /// The key of this node's [`Witness`] in [`Table::Meta`].
 pub const WITNESS_KEY: &[u8] = MetaKey::Witness.bytes();
 
-/// Since when a database has lost nothing. If it lacks a later row, the row was deleted, or is on a write quorum of the
-/// other holders. The same applies to all rows of a node that has [compared](Self::compared) them since.
+/// Since when a database has lost nothing. If it lacks a later row, the row was deleted, or is on a
+/// write quorum of the other holders. The same applies to all rows of a node that has
+/// [compared](Self::compared) them since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Witness {
     #[serde(rename = "s")]
@@ -20,8 +21,8 @@ pub struct Witness {
     /// The [forced](mews_cluster::view::Ring::forced_version) version that this takes into account.
     #[serde(rename = "f")]
     pub forced: u64,
-    /// The greatest `since` of the other members when they had last fetched all rows of this node. They had these rows
-    /// after that loss.
+    /// The greatest `since` of the other members when they had last fetched all rows of this node.
+    /// They had these rows after that loss.
     #[serde(rename = "c", default)]
     pub compared: Timestamp,
     /// Since when others fetch all its rows: its last recovery or layout change.
@@ -39,8 +40,8 @@ impl Witness {
         value.and_then(|value| table::decode(Table::Meta, value).ok())
     }
 
-    /// Whether the database has lost no row that was written at this time. An eighth of the tombstone delay is for
-    /// clocks that differ.
+    /// Whether the database has lost no row that was written at this time. An eighth of the
+    /// tombstone delay is for clocks that differ.
     pub fn covers(self, view: &View, written: Timestamp, compared: Timestamp) -> bool {
         self.forced >= view.ring.forced_version()
             && (self.since <= compared
@@ -48,7 +49,8 @@ impl Witness {
     }
 }
 
-/// The rows of [`Table::Meta`] with which a new database founds a cluster: it lacks nothing, and has never lost anything.
+/// The rows of [`Table::Meta`] with which a new database founds a cluster: it lacks nothing, and
+/// has never lost anything.
 pub fn founding_rows() -> [(&'static [u8], Vec<u8>); 2] {
     let witness = table::encode(&Witness::default());
     [(WITNESS_KEY, witness), (SYNCED_LAYOUT_KEY, 1_u64.to_be_bytes().to_vec())]

@@ -1,5 +1,5 @@
-//! Typed access to the local rows in [`Table::Meta`], and the rows whose types the store or this crate defines. Each job
-//! defines the rows of its own types.
+//! Typed access to the local rows in [`Table::Meta`], and the rows whose types the store or this
+//! crate defines. Each job defines the rows of its own types.
 
 use std::{borrow::Cow, marker::PhantomData};
 

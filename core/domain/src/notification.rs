@@ -33,8 +33,9 @@ pub const EVENT_NAMES: [&str; 8] = [
 /// The event by which a webhook is tested, without the leading `s3:`.
 pub const TEST_EVENT: &str = "TestEvent";
 
-/// The webhook that an ARN names: `arn:mews:webhook:::NAME`, MinIO's `arn:minio:sqs:REGION:NAME:webhook`, or any ARN of
-/// AWS that ends with the name, because some tools accept nothing else.
+/// The webhook that an ARN names: `arn:mews:webhook:::NAME`, MinIO's
+/// `arn:minio:sqs:REGION:NAME:webhook`, or any ARN of AWS that ends with the name, because some
+/// tools accept nothing else.
 pub fn webhook_name(arn: &str) -> Option<&str> {
     let parts: Vec<&str> = arn.split(':').collect();
     let name = match parts[..] {
@@ -99,7 +100,8 @@ struct ObjectChange<'a> {
 }
 
 impl EventContext {
-    /// The event and the key of its row, if a rule asks for it. The rules of a bucket do not overlap.
+    /// The event and the key of its row, if a rule asks for it. The rules of a bucket do not
+    /// overlap.
     fn build_event(&self, change: ObjectChange<'_>) -> Option<(Vec<u8>, EventRow)> {
         let ObjectChange { name, row_key, identity, sequencer, version, meta } = change;
         let key = key::parse_object_key(row_key);
@@ -160,7 +162,8 @@ impl Target {
         })
     }
 
-    /// The event of a deletion by version ID. `removed` is the ID in the deleted row; the sequencer `at` is later.
+    /// The event of a deletion by version ID. `removed` is the ID in the deleted row; the sequencer
+    /// `at` is later.
     pub fn removal_event_op(
         &self,
         version: Version,
@@ -187,7 +190,8 @@ impl Target {
     }
 }
 
-/// How long the replicas remember that an event was delivered. Also covers writes that reach one of them late.
+/// How long the replicas remember that an event was delivered. Also covers writes that reach one of
+/// them late.
 pub const DELIVERY_RETENTION: Duration = Duration::from_mins(10);
 
 /// Keys are form-encoded, except for their slashes.

@@ -11,11 +11,12 @@ use mews_store::{
     table::key::{self, RowRange},
 };
 
-/// The default size of a page. The commit of as many rows occupies the writer for some ten milliseconds, which bounds
-/// the delay of a request.
+/// The default size of a page. The commit of as many rows occupies the writer for some ten
+/// milliseconds, which bounds the delay of a request.
 pub const PAGE_ROWS: usize = 256;
 
-/// The page size for scans that decode the rows of any table. A page of a manifest has 500 parts and about 40 KiB.
+/// The page size for scans that decode the rows of any table. A page of a manifest has 500 parts
+/// and about 40 KiB.
 pub fn page_limit(table: Table) -> usize {
     if table == Table::Manifest { 2 } else { PAGE_ROWS }
 }
@@ -50,7 +51,8 @@ pub enum Paging {
     UntilShort,
     /// After the previous page. An empty page is the last.
     UntilEmpty,
-    /// At the start of the range, because the caller removes the rows. A page that is not full is the last.
+    /// At the start of the range, because the caller removes the rows. A page that is not full is
+    /// the last.
     Draining,
 }
 
@@ -148,7 +150,8 @@ impl<'a> Pager<'a> {
         Ok(Some(page.rows))
     }
 
-    /// The next row, for callers that do nothing between pages. Do not mix it with [`Self::next_page`].
+    /// The next row, for callers that do nothing between pages. Do not mix it with
+    /// [`Self::next_page`].
     pub async fn next_row(&mut self) -> Result<Option<(Vec<u8>, Stored)>, PeerError> {
         while self.unread.len() == 0 {
             let Some(rows) = self.next_page().await? else { break };

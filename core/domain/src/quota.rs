@@ -25,8 +25,8 @@ pub fn limit_metadata(max_size: u64) -> u64 {
     max_size.max(METADATA_MIN)
 }
 
-/// The usage reveals the size and the time of each upload. So it is only for a key that may read every object, and for an
-/// owner, which can give itself that permission.
+/// The usage reveals the size and the time of each upload. So it is only for a key that may read
+/// every object, and for an owner, which can give itself that permission.
 pub fn may_see_usage(key_id: &str, permissions: Permissions, bucket: &BucketRow) -> bool {
     let hides_nothing = bucket.policy.value.is_none()
         || policy::has_property(bucket, |policy| policy.hides_nothing_from(key_id));
@@ -52,8 +52,8 @@ pub async fn read_key_usage(cx: &Cx, key: &AccessKeyRow) -> Result<BucketUsage, 
     sum_usage(cx, &list_owned(cx, key).await?, RowSource::Local).await
 }
 
-/// The usage of buckets with their index shards. With [`RowSource::Local`], it asks other nodes only for shards that this
-/// node does not hold.
+/// The usage of buckets with their index shards. With [`RowSource::Local`], it asks other nodes
+/// only for shards that this node does not hold.
 pub async fn sum_usage(
     cx: &Cx,
     buckets: &[BucketShards],

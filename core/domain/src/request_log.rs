@@ -1,4 +1,5 @@
-//! A request to one of the APIs: its ID, its log lines, its metrics and its entries in the history and the trace.
+//! A request to one of the APIs: its ID, its log lines, its metrics and its entries in the history
+//! and the trace.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::client::format_client;
 /// The log target of the access log.
 pub const ACCESS_LOG: &str = "access";
 
-/// The log target of refused and failed requests. Logs one line per `kind` and minute, or all at the level `debug`.
+/// The log target of refused and failed requests. Logs one line per `kind` and minute, or all at
+/// the level `debug`.
 pub const REFUSED_LOG: &str = "refused";
 
 /// The log target of changes of buckets, and by the Admin API.
@@ -41,8 +43,8 @@ pub fn record_change(cx: &Cx, action: Action<'_>) {
     }
 }
 
-/// A client that encodes the `?` of a presigned URL sends the query as a part of the path. Such a request counts as unsigned,
-/// and can still succeed, for example as a redirect.
+/// A client that encodes the `?` of a presigned URL sends the query as a part of the path. Such a
+/// request counts as unsigned, and can still succeed, for example as a redirect.
 fn hide_signature_in_target(cx: &Cx) {
     cx.with_facts(|facts| {
         if !facts.is_verified || facts.failure.is_some() {
@@ -111,7 +113,8 @@ impl RequestLog {
         self
     }
 
-    /// Ends a request whose response had this status. `is_aborted`: the response was aborted midway.
+    /// Ends a request whose response had this status. `is_aborted`: the response was aborted
+    /// midway.
     pub fn end(self, cx: &Cx, api: Api, operation: &'static str, status: u16, is_aborted: bool) {
         let view = cx.view();
         let elapsed = cx.now().mono.since(self.began);
@@ -123,7 +126,8 @@ impl RequestLog {
             bucket.sent.add(moved.sent);
         }
         hide_signature_in_target(cx);
-        // Calls of the Admin API may take long by design. A denied request may name a key that is not its sender's.
+        // Calls of the Admin API may take long by design. A denied request may name a key that is
+        // not its sender's.
         if history::is_slow(elapsed, moved.received + moved.sent)
             && (api != Api::Admin || bucket.is_some())
             && status != 403

@@ -1,4 +1,5 @@
-//! Settings of the cluster: rows of [`Table::Setting`] that belong to no bucket. Every node has all of them.
+//! Settings of the cluster: rows of [`Table::Setting`] that belong to no bucket. Every node has all
+//! of them.
 
 use std::marker::PhantomData;
 
@@ -18,7 +19,8 @@ use crate::{
 /// Stands for the cluster in keys of [`Table::Setting`]. The IDs of buckets are random.
 const CLUSTER_SETTINGS_ID: BucketId = BucketId([0; 16]);
 
-/// The settings of one kind, each with a name. Their documents are `T`s in JSON, or plain text if `T` is `str`.
+/// The settings of one kind, each with a name. Their documents are `T`s in JSON, or plain text if
+/// `T` is `str`.
 pub struct ClusterSetting<T: ?Sized> {
     prefix: SettingPrefix,
     /// Begins the error for a malformed document.

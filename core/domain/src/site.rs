@@ -23,7 +23,8 @@ impl Site {
         Self::find_matching(cx, host, |_| true).await
     }
 
-    /// Like [`Site::find`]. Asks other nodes unless this node's copy, which may be outdated, passes `is_acceptable`.
+    /// Like [`Site::find`]. Asks other nodes unless this node's copy, which may be outdated, passes
+    /// `is_acceptable`.
     pub async fn find_matching(
         cx: &Cx,
         host: &str,
@@ -47,8 +48,9 @@ pub enum DomainOwner {
     Website,
 }
 
-/// Whether a host belongs to a bucket, so that it may get a TLS certificate: it is the host of a website, or consists of
-/// a public bucket's global alias, of one label or more, and the S3 root domain.
+/// Whether a host belongs to a bucket, so that it may get a TLS certificate: it is the host of a
+/// website, or consists of a public bucket's global alias, of one label or more, and the S3 root
+/// domain.
 pub async fn find_domain_owner(cx: &Cx, host: &str) -> Result<Option<DomainOwner>, PeerError> {
     if let Some(name) = bucket_of_host(host, &cx.view().config)
         && find_public_bucket(cx, &name).await?.is_some()
@@ -58,8 +60,8 @@ pub async fn find_domain_owner(cx: &Cx, host: &str) -> Result<Option<DomainOwner
     Ok(Site::find(cx, host).await?.map(|_| DomainOwner::Website))
 }
 
-/// The bucket of a host's website: the labels before the root domain, or else the whole name. So a bucket named like a
-/// domain is the website of that domain, if it points here.
+/// The bucket of a host's website: the labels before the root domain, or else the whole name. So a
+/// bucket named like a domain is the website of that domain, if it points here.
 pub fn bucket_name_of_host(host: &str, web: &WebConfig) -> String {
     let name = host::normalize_name(host);
     let front = web.root_domain.as_deref().and_then(|root| host::strip_domain(&name, root));
@@ -74,7 +76,8 @@ pub fn bucket_of_host(host: &str, config: &Config) -> Option<String> {
 
 /// The API of a request to a port that websites share with the S3 API.
 ///
-/// Only the host decides. If a signature counted, any key could show its own pages in the origin of a website.
+/// Only the host decides. If a signature counted, any key could show its own pages in the origin of
+/// a website.
 pub fn select_api(host: &str, config: &Config) -> Api {
     let name = host::normalize_name(host);
     let measure_root = |root: &Option<String>| {

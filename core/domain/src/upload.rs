@@ -1,5 +1,5 @@
-//! Multipart uploads. An upload is a row under the object's key. Its parts are rows at the same ring position, each
-//! with its own block list.
+//! Multipart uploads. An upload is a row under the object's key. Its parts are rows at the same
+//! ring position, each with its own block list.
 
 use std::time::Duration;
 
@@ -45,7 +45,8 @@ impl Upload {
         key::upload_of_object(&self.target.row_key, self.id)
     }
 
-    /// A guard that the upload is still open. Among several replicas, some may not have its row yet.
+    /// A guard that the upload is still open. Among several replicas, some may not have its row
+    /// yet.
     pub fn open_guard(&self, view: &View) -> Guard {
         let table = Table::Upload;
         let key = self.row_key();
@@ -135,17 +136,19 @@ impl Upload {
         if quorum::has_single_replica(cx.view(), self.target.position) {
             return self.close(cx).await;
         }
-        // The guard accepts a missing row, because a replica may lag. So a quorum read must detect unknown uploads.
+        // The guard accepts a missing row, because a replica may lag. So a quorum read must detect
+        // unknown uploads.
         if !self.read_row(cx).await?.is_open() {
             return Ok(false);
         }
-        // A refusal means that the upload was closed meanwhile, perhaps by this request: the first replica begins to
-        // drop the upload, and a slow replica may see that before the request.
+        // A refusal means that the upload was closed meanwhile, perhaps by this request: the first
+        // replica begins to drop the upload, and a slow replica may see that before the request.
         Ok(self.close(cx).await?
             || !matches!(self.read_row(cx).await?, UploadRow::Closed { etag: Some(_) }))
     }
 
-    /// Closes the upload if it is open. The row's hook queues the parts to be dropped. Parts in flight are refused.
+    /// Closes the upload if it is open. The row's hook queues the parts to be dropped. Parts in
+    /// flight are refused.
     pub async fn close(&self, cx: &Cx) -> Result<bool, PeerError> {
         let closed = self.merge_op(&UploadRow::Closed { etag: None });
         let batch = Batch::new(cx.now().wall, vec![closed]).with_guard(self.open_guard(cx.view()));

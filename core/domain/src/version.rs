@@ -1,8 +1,9 @@
 //! Versions of an object, in buckets with versioning.
 //!
-//! The object row has the current version. Each version with an id, and the null version once another one has replaced
-//! it, also has a row of its own ([`key::version`]). To delete a version is to write a tombstone there. If the object
-//! row has that version, the newest one that is left replaces it.
+//! The object row has the current version. Each version with an id, and the null version once
+//! another one has replaced it, also has a row of its own ([`key::version`]). To delete a version
+//! is to write a tombstone there. If the object row has that version, the newest one that is left
+//! replaces it.
 
 use bytes::Bytes;
 use mews_base::{
@@ -30,8 +31,8 @@ const PAGE_ROWS: usize = 100;
 /// The change that deletes a version for good, given its row. A
 /// [promotion](crate::object::promotion) must follow.
 ///
-/// The place of the tombstone is directly after the version. So it never deletes a later null version, whatever the
-/// clocks of their writers.
+/// The place of the tombstone is directly after the version. So it never deletes a later null
+/// version, whatever the clocks of their writers.
 pub fn deletion_op(cx: &Cx, target: &Target, version: Version, row: &ObjectRow) -> Op {
     let id = cx.new_version_after(row.stamp());
     let tombstone = ObjectRow::conditional(
@@ -50,7 +51,8 @@ pub(super) fn oldest_place_time(view: &View, ballot: VersionId) -> Timestamp {
     ballot.stamp().wall().before(view.config.tombstone_delay / 2)
 }
 
-/// The changes that write an object row, and in a bucket with versioning also the row that keeps this version.
+/// The changes that write an object row, and in a bucket with versioning also the row that keeps
+/// this version.
 pub fn object_row_ops(
     row_key: &[u8],
     row: &ObjectRow,
@@ -115,8 +117,9 @@ pub async fn has_single_version(
     Ok(read_versions(cx, position, row_key, None, |rows| rows.len() > 1).await?.len() == 1)
 }
 
-/// Versions in the order of their rows, until they are enough. The null version comes first, whatever its age, and then
-/// the newest one. After the first page, skips the versions that are newer than `resume`.
+/// Versions in the order of their rows, until they are enough. The null version comes first,
+/// whatever its age, and then the newest one. After the first page, skips the versions that are
+/// newer than `resume`.
 async fn read_versions(
     cx: &Cx,
     position: Position,
@@ -149,7 +152,8 @@ async fn read_versions(
     Ok(versions)
 }
 
-/// A key before which a read quorum has only tombstones in this range. `None` if it has only tombstones up to the end.
+/// A key before which a read quorum has only tombstones in this range. `None` if it has only
+/// tombstones up to the end.
 async fn skip_tombstones(
     cx: &Cx,
     position: Position,

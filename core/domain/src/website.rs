@@ -1,9 +1,11 @@
-//! Website configurations: the routing rule format and the limits that the S3 API and the Admin API share.
+//! Website configurations: the routing rule format and the limits that the S3 API and the Admin API
+//! share.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketWebsite.html>
 //!
-//! Impossible settings are refused when they are set, not ignored at each visit. A rule for a status that never occurs
-//! here, such as AWS's 403 for missing objects, is accepted and has no effect. So configurations from AWS carry over.
+//! Impossible settings are refused when they are set, not ignored at each visit. A rule for a
+//! status that never occurs here, such as AWS's 403 for missing objects, is accepted and has no
+//! effect. So configurations from AWS carry over.
 
 use mews_store::table::access::{KeyRewrite, Protocol, RedirectAll, RoutingRule, Website};
 use serde::{Deserialize, Serialize};
@@ -13,7 +15,8 @@ use crate::limits::{KEY_MAX, is_xml_text};
 /// The maximum number of routing rules. Every website request scans them.
 pub const RULES_MAX: usize = 1000;
 
-/// The most bytes of all the texts of a website: every request for the bucket, also over S3, reads its row.
+/// The most bytes of all the texts of a website: every request for the bucket, also over S3, reads
+/// its row.
 pub const TOTAL_TEXT_MAX: usize = 64 << 10;
 
 /// The most bytes of a host: a name of 253, and a port.

@@ -1,7 +1,8 @@
 //! Finds a request's body in the bytes that follow its head (RFC 9112 §§ 6, 7.1).
 //!
-//! Sans-IO, and without a buffer of its own: [`Body::advance`] reads the framing and returns how many bytes of body
-//! come next. The caller takes them from its buffer or from the socket, and reports that with [`Body::consume`].
+//! Sans-IO, and without a buffer of its own: [`Body::advance`] reads the framing and returns how
+//! many bytes of body come next. The caller takes them from its buffer or from the socket, and
+//! reports that with [`Body::consume`].
 
 use super::{check::Framing, limits::Limits};
 
@@ -71,8 +72,8 @@ impl Body {
         Self { state, limits: *limits, trailers: Vec::new() }
     }
 
-    /// Reads the framing at the beginning of `bytes`. Returns its length, and what follows it. With [`BodyStep::NeedInput`], the
-    /// length is that of `bytes`.
+    /// Reads the framing at the beginning of `bytes`. Returns its length, and what follows it. With
+    /// [`BodyStep::NeedInput`], the length is that of `bytes`.
     pub fn advance(&mut self, bytes: &[u8]) -> Result<(usize, BodyStep), BodyFault> {
         let mut used = 0;
         loop {
@@ -92,7 +93,8 @@ impl Body {
         }
     }
 
-    /// Reports that the caller has taken `count` bytes of body, no more than [`BodyStep::Data`] offered.
+    /// Reports that the caller has taken `count` bytes of body, no more than [`BodyStep::Data`]
+    /// offered.
     pub fn consume(&mut self, count: u64) {
         let rest = |left: u64| left.checked_sub(count).expect("no more is taken than was offered");
         match self.state {
@@ -134,7 +136,8 @@ impl Body {
         }
     }
 
-    /// The trailer fields, once the body has ended: names in lower case, values trimmed. Never treat them as headers.
+    /// The trailer fields, once the body has ended: names in lower case, values trimmed. Never
+    /// treat them as headers.
     pub fn trailers(&self) -> &[(String, Vec<u8>)] {
         &self.trailers
     }
@@ -227,7 +230,8 @@ mod tests {
 
     use super::*;
 
-    /// Reads a body from `bytes`, given in pieces of `step`: its data, and the number of bytes after it.
+    /// Reads a body from `bytes`, given in pieces of `step`: its data, and the number of bytes
+    /// after it.
     fn read_body(
         framing: Framing,
         bytes: &[u8],

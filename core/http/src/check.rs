@@ -1,7 +1,7 @@
 //! Checks a request's head beyond its syntax (RFC 9112 §§ 2–6, RFC 9110 §§ 7.2, 10.1.1).
 //!
-//! [`check_head`] runs on the head that the HTTP library has parsed. Request smuggling needs two parsers of one stream that
-//! disagree where a message ends, so ambiguous heads are refused.
+//! [`check_head`] runs on the head that the HTTP library has parsed. Request smuggling needs two
+//! parsers of one stream that disagree where a message ends, so ambiguous heads are refused.
 
 use bytes::Bytes;
 
@@ -10,7 +10,8 @@ use super::{RequestHead, reject::Reject};
 /// The supported protocol versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
-    /// HTTP/1.0: no chunked bodies, no `100 Continue`. Connections close unless the client asks for keep-alive.
+    /// HTTP/1.0: no chunked bodies, no `100 Continue`. Connections close unless the client asks for
+    /// keep-alive.
     Http10,
     Http11,
 }
@@ -60,8 +61,8 @@ pub struct ParsedHead<'a> {
     pub is_secure: bool,
 }
 
-/// Checks a head and returns how its body is framed, or why the request is refused. After a refusal the connection must
-/// be closed, because the beginning of the next request is unknown.
+/// Checks a head and returns how its body is framed, or why the request is refused. After a refusal
+/// the connection must be closed, because the beginning of the next request is unknown.
 pub fn check_head(parsed: ParsedHead<'_>) -> Result<(RequestHead, RequestMeta), Reject> {
     let ParsedHead { method, target, version, headers, peer, is_secure } = parsed;
     if !METHODS.contains(&method) {
@@ -119,7 +120,8 @@ fn strip_scheme<'a>(target: &'a [u8], scheme: &str) -> Option<&'a [u8]> {
     start.eq_ignore_ascii_case(scheme.as_bytes()).then_some(rest)
 }
 
-/// Requires exactly one valid Host. The authority of a target in absolute form replaces it (RFC 9112 § 3.2.2).
+/// Requires exactly one valid Host. The authority of a target in absolute form replaces it (RFC
+/// 9112 § 3.2.2).
 fn check_host(
     head: &mut RequestHead,
     version: Version,

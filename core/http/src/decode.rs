@@ -8,14 +8,15 @@ pub trait BodyDecoder: std::fmt::Debug + Send + Sync {
     /// The plain bytes still to come, if the client has declared their number.
     fn remaining(&self) -> Option<u64>;
 
-    /// Decodes the next bytes of the body, after HTTP's framing, and appends the plain bytes to `out`. Errors are
-    /// final: later calls repeat them.
+    /// Decodes the next bytes of the body, after HTTP's framing, and appends the plain bytes to
+    /// `out`. Errors are final: later calls repeat them.
     fn push(&mut self, raw: &[u8], out: &mut BytesMut) -> Result<(), BodyError>;
 
     /// Whether the client has proven who it is.
     fn is_authenticated(&self) -> bool;
 
-    /// Whether it decodes only a prefix of the body: the first requested piece. The next decoder gets the rest.
+    /// Whether it decodes only a prefix of the body: the first requested piece. The next decoder
+    /// gets the rest.
     fn is_prefix_only(&self) -> bool {
         false
     }
@@ -25,8 +26,8 @@ pub trait BodyDecoder: std::fmt::Debug + Send + Sync {
         Bytes::new()
     }
 
-    /// Verifies the whole body at its end, which is not possible earlier. `trailers` are those of HTTP's own framing,
-    /// names in lower case.
+    /// Verifies the whole body at its end, which is not possible earlier. `trailers` are those of
+    /// HTTP's own framing, names in lower case.
     fn finish(&mut self, trailers: &[(String, Vec<u8>)]) -> Result<BodySummary, BodyError>;
 }
 

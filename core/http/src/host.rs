@@ -21,7 +21,8 @@ pub fn parse_authority(url: &str) -> Option<&str> {
     (!host.is_empty() && host.bytes().all(is_allowed)).then_some(host)
 }
 
-/// The labels of a [`normalize_name`] in front of a domain, at least one. `None` if the name is not below that domain.
+/// The labels of a [`normalize_name`] in front of a domain, at least one. `None` if the name is not
+/// below that domain.
 pub fn strip_domain<'a>(name: &'a str, domain: &str) -> Option<&'a str> {
     let front = name.strip_suffix(domain)?.strip_suffix('.')?;
     (!front.is_empty()).then_some(front)

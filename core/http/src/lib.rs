@@ -1,5 +1,5 @@
-//! HTTP/1.1 as the core sees it. Heads are plain structs with nothing decoded, normalised, reordered or merged, because
-//! signatures and keys need the bytes as they were sent.
+//! HTTP/1.1 as the core sees it. Heads are plain structs with nothing decoded, normalised,
+//! reordered or merged, because signatures and keys need the bytes as they were sent.
 
 #![forbid(unsafe_code)]
 // Tests may match one variant and ignore all others, including future ones.
@@ -23,7 +23,8 @@ pub struct RequestHead {
     pub method: String,
     /// The target in origin form, raw: path, and query if there is a `?`.
     pub target: Vec<u8>,
-    /// The header fields in the order sent: names in lower case, values raw, surrounding blanks trimmed.
+    /// The header fields in the order sent: names in lower case, values raw, surrounding blanks
+    /// trimmed.
     pub headers: Vec<(String, Bytes)>,
     /// The length of the body as framed: `Some(0)` without one, `None` if chunked.
     pub body_len: Option<u64>,
@@ -52,8 +53,9 @@ impl RequestHead {
         self.headers.iter().any(|(name, _)| traces.contains(&name.as_str()))
     }
 
-    /// Whether the request has come over HTTP/1.0, from the peer or from a hop that `Via` names. There, a response without
-    /// a declared length ends with its connection, so a break looks like the end.
+    /// Whether the request has come over HTTP/1.0, from the peer or from a hop that `Via` names.
+    /// There, a response without a declared length ends with its connection, so a break looks like
+    /// the end.
     pub fn has_http_1_0_hop(&self) -> bool {
         let is_old = |hop: &[u8]| {
             let hop = hop.trim_ascii();
@@ -63,8 +65,8 @@ impl RequestHead {
         self.is_http_1_0 || hops.any(is_old)
     }
 
-    /// The scheme of the client's URL, also behind a proxy. A client can forge it, so it is only for links in the
-    /// response, never for access control.
+    /// The scheme of the client's URL, also behind a proxy. A client can forge it, so it is only
+    /// for links in the response, never for access control.
     pub fn client_scheme(&self) -> &'static str {
         let hops = self.get("x-forwarded-proto").unwrap_or_default();
         let first = hops.split(|byte| *byte == b',').next().unwrap_or_default().trim_ascii();
@@ -87,7 +89,8 @@ pub type HeaderName = Cow<'static, str>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResponseHead {
     pub status: u16,
-    /// Names in lower case, values free of control characters, which [`ResponseHead::header`] ensures.
+    /// Names in lower case, values free of control characters, which [`ResponseHead::header`]
+    /// ensures.
     pub headers: Vec<(HeaderName, Vec<u8>)>,
     /// The length of the body; for a HEAD, of the body that a GET would have.
     pub len: u64,
@@ -99,8 +102,8 @@ impl ResponseHead {
         Self { status, headers: Vec::with_capacity(12), len }
     }
 
-    /// Adds a header field. Control characters in the value become blanks, so that stored or echoed data cannot inject
-    /// a line.
+    /// Adds a header field. Control characters in the value become blanks, so that stored or echoed
+    /// data cannot inject a line.
     #[must_use]
     pub fn header(mut self, name: impl Into<HeaderName>, value: impl AsRef<[u8]>) -> Self {
         let mut value = value.as_ref().to_vec();

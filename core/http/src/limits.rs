@@ -7,13 +7,14 @@ use mews_base::time::Instant;
 /// The bounds of one HTTP connection. Every number is a default that a configuration may replace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a request's head, from the request line to the empty line. A key of 1024 bytes takes 3 KiB when
-    /// percent-encoded, user metadata up to 2 KiB, a presigned query 1 KiB: four times that is generous. More is a 431.
+    /// Bytes of a request's head, from the request line to the empty line. A key of 1024 bytes
+    /// takes 3 KiB when percent-encoded, user metadata up to 2 KiB, a presigned query 1 KiB: four
+    /// times that is generous. More is a 431.
     pub head_bytes: usize,
     /// Header fields in a head. More is a 431.
     pub header_count: usize,
-    /// Bytes of one chunk-size line, with its extensions. A signature in an extension would take 256; clients send
-    /// none.
+    /// Bytes of one chunk-size line, with its extensions. A signature in an extension would take
+    /// 256; clients send none.
     pub chunk_line_bytes: usize,
     /// Bytes of a chunked body's trailer section.
     pub trailer_bytes: usize,
@@ -21,24 +22,27 @@ pub struct Limits {
     pub trailer_count: usize,
     /// How long any connection may stay open without a request.
     pub idle_timeout: Duration,
-    /// The same after a successful or a proxied request, while the port has room. A proxy must close first, or it answers
-    /// 502 to an upload that it has sent at that moment. Caddy keeps idle connections for 120 s, Traefik for 90 s.
+    /// The same after a successful or a proxied request, while the port has room. A proxy must
+    /// close first, or it answers 502 to an upload that it has sent at that moment. Caddy keeps
+    /// idle connections for 120 s, Traefik for 90 s.
     pub keep_alive_timeout: Duration,
     /// How long a head may take, from its first byte to its last. Longer is a 408.
     pub head_timeout: Duration,
-    /// While the server waits for a body, `min_progress_bytes` of it must arrive in this time, or its end.
+    /// While the server waits for a body, `min_progress_bytes` of it must arrive in this time, or
+    /// its end.
     pub body_timeout: Duration,
-    /// While the server waits to write, `min_progress_bytes` must be sent in this time. Twice `body`, because a kernel reports
-    /// space in steps of a third of its send buffer, which a slow line needs long to empty.
+    /// While the server waits to write, `min_progress_bytes` must be sent in this time. Twice
+    /// `body`, because a kernel reports space in steps of a third of its send buffer, which a slow
+    /// line needs long to empty.
     pub write_timeout: Duration,
-    /// The least progress that renews `body` and `write`. A client that sends a byte a minute must not keep a buffer
-    /// for ever.
+    /// The least progress that renews `body` and `write`. A client that sends a byte a minute must
+    /// not keep a buffer for ever.
     pub min_progress_bytes: u64,
-    /// An unread body up to this length is read and dropped to keep the connection open. With a longer one, the
-    /// connection is closed.
+    /// An unread body up to this length is read and dropped to keep the connection open. With a
+    /// longer one, the connection is closed.
     pub drain_bytes: u64,
-    /// Bytes that a lingering close reads at most. Without it, a reset could destroy the response before the client
-    /// reads it.
+    /// Bytes that a lingering close reads at most. Without it, a reset could destroy the response
+    /// before the client reads it.
     pub linger_bytes: u64,
     /// How long a lingering close takes at most.
     pub linger_timeout: Duration,
@@ -68,8 +72,8 @@ impl Default for Limits {
 /// A download gives its memory back on demand, so it may pause for ten timeouts.
 const EXTENSIONS_MAX: u8 = 9;
 
-/// The deadline for one direction of a connection. It runs only while the server waits for the peer, and only real
-/// progress renews it.
+/// The deadline for one direction of a connection. It runs only while the server waits for the
+/// peer, and only real progress renews it.
 #[derive(Clone, Copy, Debug)]
 pub struct ProgressDeadline {
     timeout: Duration,
@@ -110,8 +114,8 @@ impl ProgressDeadline {
         }
     }
 
-    /// Records that the peer has moved `bytes`, and stops the deadline until the next wait: the peer is not charged for
-    /// delays of the server.
+    /// Records that the peer has moved `bytes`, and stops the deadline until the next wait: the
+    /// peer is not charged for delays of the server.
     pub fn record_progress(&mut self, now: Instant, bytes: u64) {
         if let Clock::Running(until) = self.clock {
             self.clock = Clock::Stopped(until.since(now));

@@ -1,11 +1,13 @@
 //! Keeps boto3 and the AWS CLI waiting behind a slow uplink, or for memory.
 //!
-//! They send ten parts at once, and give up on each after a minute of silence. A thin line cannot keep ten parts moving.
-//! But they send no body while the answer to `Expect: 100-continue` is arriving, and each byte of an answer renews their
-//! timeout. All answers begin with `HTTP/1.1 `, so the server sends that ahead, byte by byte, and then further spaces.
-//! RFC 9112 §4 lets a client accept those, and Python does.
+//! They send ten parts at once, and give up on each after a minute of silence. A thin line cannot
+//! keep ten parts moving. But they send no body while the answer to `Expect: 100-continue` is
+//! arriving, and each byte of an answer renews their timeout. All answers begin with `HTTP/1.1 `,
+//! so the server sends that ahead, byte by byte, and then further spaces. RFC 9112 §4 lets a client
+//! accept those, and Python does.
 //!
-//! Header fields of a `100 Continue` cannot serve for that: botocore loops for ever if the connection ends among them.
+//! Header fields of a `100 Continue` cannot serve for that: botocore loops for ever if the
+//! connection ends among them.
 
 use std::time::Duration;
 
@@ -20,7 +22,8 @@ pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(4);
 /// An hour of heartbeats. After that, the client's own timeout applies again.
 const HEARTBEATS_MAX: usize = 900;
 
-/// Whether the request comes directly from botocore's own HTTP client, which waits for `100 Continue`.
+/// Whether the request comes directly from botocore's own HTTP client, which waits for
+/// `100 Continue`.
 pub fn is_patient(head: &RequestHead) -> bool {
     let is_named = |name: &&str| {
         let agent = head.get("user-agent").unwrap_or_default();

@@ -44,8 +44,8 @@ impl Reject {
         (head, body.into())
     }
 
-    /// The bytes of the response, for connections whose request was never parsed. It is the last response on its
-    /// connection, and has no date.
+    /// The bytes of the response, for connections whose request was never parsed. It is the last
+    /// response on its connection, and has no date.
     pub fn to_wire(self) -> Vec<u8> {
         let (head, body) = self.response();
         let mut wire = format!("HTTP/1.1 {} \r\n", head.status).into_bytes();

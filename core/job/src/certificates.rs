@@ -1,9 +1,10 @@
 //! Gets and renews the cluster's TLS certificates by ACME.
 //!
-//! Every node runs this job. Before a node orders a certificate, it claims the order's row. So one node orders, and
-//! another one takes over if that fails. If two nodes claim a row at the same moment, both may order: that costs the
-//! authority some work, and the later certificate stays. All delays are in the rows, so that no restart makes the
-//! cluster ask more often than the authority allows.
+//! Every node runs this job. Before a node orders a certificate, it claims the order's row. So one
+//! node orders, and another one takes over if that fails. If two nodes claim a row at the same
+//! moment, both may order: that costs the authority some work, and the later certificate stays. All
+//! delays are in the rows, so that no restart makes the cluster ask more often than the authority
+//! allows.
 
 pub mod inventory;
 pub mod renewal;
@@ -43,7 +44,8 @@ const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
 const WEEK: Duration = DAY.saturating_mul(7);
 
-/// How long a node may take for an order. It has three steps at most, and the host gives up each after 90 s.
+/// How long a node may take for an order. It has three steps at most, and the host gives up each
+/// after 90 s.
 const CLAIM_DURATION: Duration = MINUTE.saturating_mul(5);
 
 /// How long a node waits for concurrent claims of others.
@@ -54,23 +56,25 @@ const PEER_ORDER_TIMEOUT: Duration = Duration::from_secs(15);
 
 const CONCURRENT_ORDERS: usize = 4;
 
-/// The maximum number of orders per hour and cluster for domains that are not configured. Let's Encrypt allows 100 an
-/// hour for an account.
+/// The maximum number of orders per hour and cluster for domains that are not configured. Let's
+/// Encrypt allows 100 an hour for an account.
 const ORDERS_PER_HOUR: usize = 20;
 
-/// The maximum number of first certificates per week from Let's Encrypt for the websites and buckets below one domain.
-/// It allows 50; the rest is for configured domains and for other programs.
+/// The maximum number of first certificates per week from Let's Encrypt for the websites and
+/// buckets below one domain. It allows 50; the rest is for configured domains and for other
+/// programs.
 const NEW_CERTIFICATES_PER_WEEK: usize = 40;
 
-/// The number of failures after which a configured domain is tried only daily. Let's Encrypt pauses a domain after 1,152
-/// failures in a row, and forgives one a day.
+/// The number of failures after which a configured domain is tried only daily. Let's Encrypt pauses
+/// a domain after 1,152 failures in a row, and forgives one a day.
 const HOURLY_FAILURES_MAX: u32 = 240;
 
 /// In characters, for the status.
 const ERROR_LEN_MAX: usize = 300;
 
-/// The delay after so many failures: 10 s, 1, 6 and 36 minutes, and so on, up to an hour for configured domains, and a day
-/// for others. Let's Encrypt allows five failures an hour for a domain.
+/// The delay after so many failures: 10 s, 1, 6 and 36 minutes, and so on, up to an hour for
+/// configured domains, and a day for others. Let's Encrypt allows five failures an hour for a
+/// domain.
 fn retry_delay(failures: u32, is_configured: bool) -> Duration {
     let max = if is_configured && failures < HOURLY_FAILURES_MAX { HOUR } else { DAY };
     Backoff { first: Duration::from_secs(10), max, factor: 6 }.delay(failures.saturating_sub(1))
@@ -133,7 +137,8 @@ async fn order_due(
     result
 }
 
-/// The last two labels of a domain. For `a.co.uk`, that is broader than the registered domain, and so on the safe side.
+/// The last two labels of a domain. For `a.co.uk`, that is broader than the registered domain, and
+/// so on the safe side.
 fn find_base_domain(name: &str) -> &str {
     name.rmatch_indices('.').nth(1).map_or(name, |(at, _)| &name[at + 1..])
 }
@@ -349,9 +354,11 @@ fn is_claimed(cx: &Cx, state: &OrderState) -> bool {
         && up.any(|(node, _)| state.is_claimed_by(*node, cx.own_time().date()))
 }
 
-/// Claims the order of a certificate. `None` if another node that is up has claimed it, or has just failed.
+/// Claims the order of a certificate. `None` if another node that is up has claimed it, or has just
+/// failed.
 ///
-/// An attempt counts as failed until it has succeeded. So nodes that crash during orders do not repeat them at once.
+/// An attempt counts as failed until it has succeeded. So nodes that crash during orders do not
+/// repeat them at once.
 async fn claim_order(
     cx: &Cx,
     inventory: &Inventory<'_>,
@@ -389,7 +396,8 @@ async fn claim_order(
     Ok(ORDERS.parse(&row)?.filter(is_ours))
 }
 
-/// Waits while another node orders the certificate, because clients of this node may wait for it, too.
+/// Waits while another node orders the certificate, because clients of this node may wait for it,
+/// too.
 async fn wait_for_peer_order(cx: &Cx, name: &str) -> Result<(), PeerError> {
     let began = cx.now().mono;
     loop {
@@ -485,7 +493,8 @@ async fn report_first_expiry(cx: &Cx, inventory: &Inventory<'_>) {
     cx.ask(control::ReportCertificate(first)).await;
 }
 
-/// A certificate of another authority counts as missing if it is not about to be replaced: clients may not trust it.
+/// A certificate of another authority counts as missing if it is not about to be replaced: clients
+/// may not trust it.
 fn describe_certificate(
     inventory: &Inventory<'_>,
     name: &str,

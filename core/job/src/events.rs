@@ -1,8 +1,8 @@
 //! Delivers events to webhooks.
 //!
-//! Each replica of an object has queued its event, in the transaction of the write. The replicas take turns: one delivers,
-//! and tells the others. If it is away, fails, or lacks the event, the next one tries. So each event is delivered at least
-//! once, and rarely twice.
+//! Each replica of an object has queued its event, in the transaction of the write. The replicas
+//! take turns: one delivers, and tells the others. If it is away, fails, or lacks the event, the
+//! next one tries. So each event is delivered at least once, and rarely twice.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
@@ -45,7 +45,8 @@ use crate::{
 /// How long it is a replica's turn to deliver an event.
 const TURN_LENGTH: Duration = Duration::from_mins(1);
 
-/// A delivery does not begin in the last part of a turn. So it has usually ended when another replica takes over.
+/// A delivery does not begin in the last part of a turn. So it has usually ended when another
+/// replica takes over.
 const TURN_END_MARGIN: Duration = Duration::from_secs(15);
 
 /// Older events are dropped. By then, a webhook needs a new listing of the bucket anyway.
@@ -54,13 +55,15 @@ const EVENT_AGE_MAX: Duration = Duration::from_hours(3 * 24);
 /// For each webhook.
 const CONCURRENT_DELIVERIES: usize = 16;
 
-/// Consecutive failures after which a webhook is logged as down. A single refused event is not worth a log line.
+/// Consecutive failures after which a webhook is logged as down. A single refused event is not
+/// worth a log line.
 const FAILURES_UNTIL_DOWN: u32 = 3;
 
 /// The pauses after failures.
 const BACKOFF: Backoff = Backoff::from_secs(1, 300);
 
-/// The pauses after an error status. It may concern one event only, which must not delay the others for long.
+/// The pauses after an error status. It may concern one event only, which must not delay the others
+/// for long.
 const REFUSAL_BACKOFF: Backoff = Backoff::from_secs(1, 10);
 
 /// How this node's deliveries to a webhook went.
@@ -101,7 +104,8 @@ pub async fn read_state(cx: &Cx, webhook: &str) -> Result<(QueueRow, StateRow), 
     Ok((queue, table::decode_optional(Table::Meta, next())?.unwrap_or_default()))
 }
 
-/// Delivers what is queued. A slow webhook does not delay the others: they continue until it is done.
+/// Delivers what is queued. A slow webhook does not delay the others: they continue until it is
+/// done.
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     prune_delivered(cx).await?;
     let webhooks = list_queued_webhooks(cx).await?;
@@ -135,8 +139,8 @@ async fn list_queued_webhooks(cx: &Cx) -> Result<Vec<String>, PeerError> {
     Ok(webhooks)
 }
 
-/// Removes old delivery records. A webhook's events are nearly in the order of their deliveries, so a page without old
-/// ones is the last.
+/// Removes old delivery records. A webhook's events are nearly in the order of their deliveries, so
+/// a page without old ones is the last.
 async fn prune_delivered(cx: &Cx) -> Result<(), PeerError> {
     let now = cx.own_time().date();
     let is_old = |value: &Stored| match table::decode::<DeliveredRow>(Table::Delivered, value) {
@@ -156,7 +160,8 @@ async fn prune_delivered(cx: &Cx) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// Delivers the events of a webhook, including new ones, until all webhooks have finished their first round.
+/// Delivers the events of a webhook, including new ones, until all webhooks have finished their
+/// first round.
 async fn serve_webhook(
     cx: &Cx,
     webhook: &str,
@@ -247,7 +252,8 @@ impl WebhookQueue<'_> {
         state_row(self.webhook).save(self.cx, state).await
     }
 
-    /// The events that this node has to deliver now. Drops old ones, and passes on those that other nodes hold by now.
+    /// The events that this node has to deliver now. Drops old ones, and passes on those that other
+    /// nodes hold by now.
     async fn collect_due(
         self,
         rows: Rows,
@@ -375,7 +381,8 @@ impl WebhookQueue<'_> {
                     Err(_) => return Ok(DeliveryResult::NoQuorum),
                 }
             }
-            // The write may have reached this replica alone so far. After this read, each recipient of the event finds the object.
+            // The write may have reached this replica alone so far. After this read, each recipient
+            // of the event finds the object.
             if !is_on_quorum(cx, event).await {
                 return Ok(DeliveryResult::NoQuorum);
             }
@@ -425,15 +432,16 @@ async fn is_on_quorum(cx: &Cx, event: &EventRow) -> bool {
     }
 }
 
-/// The age of an event. If a wrong clock has dated it in the future, its distance counts instead: with an age of zero, the
-/// first replica's turn would never end.
+/// The age of an event. If a wrong clock has dated it in the future, its distance counts instead:
+/// with an age of zero, the first replica's turn would never end.
 fn measure_age(arrived: Timestamp, now: Timestamp) -> Duration {
     let since =
         if arrived.is_ahead_of(now) { arrived.0 - now.0 } else { now.0.saturating_sub(arrived.0) };
     Duration::from_millis(since)
 }
 
-/// Whether it is this node's turn to deliver an event. If so, returns whether it was another one's before.
+/// Whether it is this node's turn to deliver an event. If so, returns whether it was another one's
+/// before.
 fn find_own_turn(view: &View, position: Position, event_key: &[u8], age: Duration) -> Option<bool> {
     let holders = view.ring.holders(position);
     if holders.len() < 2 {

@@ -29,8 +29,9 @@ use crate::{
     rows::{is_database_failure, malformed_key},
 };
 
-/// Drops the data of every stale intent, unless a row refers to it. Skips intents of the running process: their writers
-/// are alive and may take any time, or have panicked, and then the next start cleans up.
+/// Drops the data of every stale intent, unless a row refers to it. Skips intents of the running
+/// process: their writers are alive and may take any time, or have panicked, and then the next
+/// start cleans up.
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut dropped = 0_u64;
     let mut verdict = JobOutcome::Done;
@@ -70,7 +71,8 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                     verdict = verdict.and(outcome);
                 }
             }
-            // Check after each drop, because it asks other nodes, and a whole page could take minutes.
+            // Check after each drop, because it asks other nodes, and a whole page could take
+            // minutes.
             if pass.is_slice_over() {
                 pager.next = Some(key::successor(&row_key));
                 break 'slice;
@@ -87,8 +89,9 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     pass.end_slice(pager.next, verdict).await
 }
 
-/// Whether an intent is another node's, and its age is unknown. The job then retries soon: the first run after a start often
-/// knows too few clocks, and the next regular run would be a day later.
+/// Whether an intent is another node's, and its age is unknown. The job then retries soon: the
+/// first run after a start often knows too few clocks, and the next regular run would be a day
+/// later.
 fn waits_for_agreed_time(view: &View, now: Option<AgreedTime>, value: &Stored) -> bool {
     let Ok(IntentRow::Writing { node, abandoned: false, .. }) = table::decode(Table::Intent, value)
     else {

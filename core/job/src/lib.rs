@@ -1,11 +1,13 @@
 //! Background jobs: the queue that hooks fill, and periodic maintenance.
 //!
-//! Each job is a flow of its own, driven like a request. A crash or a stop may interrupt it at any moment, and the next
-//! run continues: every step is idempotent, and leaves rows that lead to the remaining work. A job holds at most a page
-//! of rows and a list of files in memory, however large the store is. After each page it rests for as long as [`mews_cluster::node::pace`] says,
-//! which depends on whether clients use the node.
+//! Each job is a flow of its own, driven like a request. A crash or a stop may interrupt it at any
+//! moment, and the next run continues: every step is idempotent, and leaves rows that lead to the
+//! remaining work. A job holds at most a page of rows and a list of files in memory, however large
+//! the store is. After each page it rests for as long as [`mews_cluster::node::pace`] says, which
+//! depends on whether clients use the node.
 //!
-//! [`mews_cluster::node`] schedules the jobs. The crate has four layers, and a test checks that none imports a higher one:
+//! [`mews_cluster::node`] schedules the jobs. The crate has four layers, and a test checks that
+//! none imports a higher one:
 //!
 //! | layer | modules |
 //! |---|---|
@@ -71,8 +73,8 @@ pub use mews_cluster::job::{
     FetchProgress, Job, JobOutcome, JobResult, OffloadProgress, ResultSlot,
 };
 
-/// The job as a task, and the slot for its result. If the slot is empty after the end of the task, the task has
-/// panicked.
+/// The job as a task, and the slot for its result. If the slot is empty after the end of the task,
+/// the task has panicked.
 pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
     let slot = ResultSlot::default();
     let result = Arc::clone(&slot);
@@ -134,8 +136,8 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
 /// Why a job makes no progress.
 const NO_PROGRESS: &str = "each run begins with the same step again; see the log";
 
-/// The encoded position at which the job's next time slice continues. `None` if the job's position is not checked, and if
-/// the database fails: the job then reports that itself.
+/// The encoded position at which the job's next time slice continues. `None` if the job's position
+/// is not checked, and if the database fails: the job then reports that itself.
 async fn read_position(cx: &Cx, job: Job) -> Option<Vec<Stored>> {
     let position = match job.traits().position {
         SavedPosition::Unchecked => return None,

@@ -55,7 +55,8 @@ impl TimeSlice {
         cx.now().mono >= self.end
     }
 
-    /// The number of blocks in flight. Each is in memory as a whole: 16 MiB at most with blocks of 1 MiB.
+    /// The number of blocks in flight. Each is in memory as a whole: 16 MiB at most with blocks of
+    /// 1 MiB.
     pub(crate) fn blocks_in_flight(self) -> usize {
         match self.pace {
             Pace::Idle => 1,
@@ -110,8 +111,8 @@ pub(crate) fn order_for_turn(mut nodes: Vec<NodeId>, turn: u128) -> Vec<NodeId> 
     nodes
 }
 
-/// The next delay of something that has been waiting since `since`: half of the time until now. So it continues soon
-/// after a short outage, and a long outage costs few retries.
+/// The next delay of something that has been waiting since `since`: half of the time until now. So
+/// it continues soon after a short outage, and a long outage costs few retries.
 pub(crate) fn backoff_since(now: OwnTime, since: Timestamp, backoff: Backoff) -> Duration {
     let now = now.date();
     if since.is_ahead_of(now) {

@@ -1,7 +1,7 @@
 //! Processes the jobs of the queue that are due, oldest first.
 //!
-//! The queue goes by this node's own clock, because that clock has dated its entries. A due time only starts the checks
-//! for a deletion, and permits none.
+//! The queue goes by this node's own clock, because that clock has dated its entries. A due time
+//! only starts the checks for a deletion, and permits none.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,11 +47,12 @@ use crate::{
     rows::{commit_local, parse_position, remove_op},
 };
 
-/// Concurrent jobs: enough to share commits, few enough that their pages (256 rows of some 100 bytes each) stay small.
+/// Concurrent jobs: enough to share commits, few enough that their pages (256 rows of some 100
+/// bytes each) stay small.
 const CONCURRENT_ITEMS: usize = 8;
 
-/// The encoded entries that are processed together: some 15,000, in about 10 MiB of memory. Those of one object share a scan
-/// of its versions.
+/// The encoded entries that are processed together: some 15,000, in about 10 MiB of memory. Those
+/// of one object share a scan of its versions.
 const BATCH_BYTES: usize = 2 << 20;
 
 /// Retry delay of a job that could not reach a node, or whose disk failed.
@@ -60,14 +61,14 @@ const RETRY_DELAY: Duration = Duration::from_mins(1);
 /// Retry delay of a job that met a damaged row. A repair may replace the row meanwhile.
 const DAMAGED_RETRY_DELAY: Duration = Duration::from_hours(1);
 
-/// Retry delays of a job that belongs to an upload. For example, data of a replaced part stays while the upload
-/// is open.
+/// Retry delays of a job that belongs to an upload. For example, data of a replaced part stays
+/// while the upload is open.
 const UPLOAD_BACKOFF: Backoff = Backoff::from_secs(60, 3600);
 
 const ITEMS_PER_LOG_LINE: u64 = 10_000;
 
-/// A job counts as misdated only if its due time is too late by more than this. Smaller corrections of a clock are
-/// normal.
+/// A job counts as misdated only if its due time is too late by more than this. Smaller corrections
+/// of a clock are normal.
 const MISDATED_MARGIN: Duration = Duration::from_hours(24);
 
 /// A queued job, with the key of its row.
@@ -75,7 +76,8 @@ type QueueEntry = (Vec<u8>, QueueItem);
 
 type QueuedDrop<'a> = (&'a QueueEntry, ReplacedData<'a>);
 
-/// Processes the jobs that are due, and then deletes the trashed and parked blocks that need not stay.
+/// Processes the jobs that are due, and then deletes the trashed and parked blocks that need not
+/// stay.
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let processed = process_due_jobs(cx).await;
     // Also after an error, which a full disk may have caused.
@@ -83,8 +85,8 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     Ok(processed?.and(freed?))
 }
 
-/// Processes all jobs that are due. A job that fails is postponed, and does not block the others. If even that cannot
-/// be committed, the row stays as it is, and the run fails.
+/// Processes all jobs that are due. A job that fails is postponed, and does not block the others.
+/// If even that cannot be committed, the row stays as it is, and the run fails.
 async fn process_due_jobs(cx: &Cx) -> Result<JobOutcome, PeerError> {
     adopt_earlier_holds(cx).await?;
     resolve_claims(cx).await?;
@@ -92,11 +94,12 @@ async fn process_due_jobs(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let until = key::queue_from(now.after(Duration::from_millis(1)));
     let due = process_range(cx, (Vec::new(), Some(until))).await?;
     if matches!(assess_clock(cx).await?, ClockState::Behind(_)) {
-        // Skip the search for misdated jobs. All would look misdated, and get new dates that have passed once the clock is corrected.
+        // Skip the search for misdated jobs. All would look misdated, and get new dates that have
+        // passed once the clock is corrected.
         return Ok(due);
     }
-    // A job that is due later than any delay allows was queued under a wrong clock. Run it now, or it would wait for as long as
-    // that clock was off.
+    // A job that is due later than any delay allows was queued under a wrong clock. Run it now, or
+    // it would wait for as long as that clock was off.
     let config = &cx.view().config;
     let longest = config.tombstone_delay.max(config.block_delay).max(tombstones::BACKOFF.max);
     let longest = longest.max(config.tuning.firm_hold());
@@ -189,7 +192,8 @@ async fn process_batch(
     Ok(())
 }
 
-/// Leaves one promotion for each object. Each deletion of a current version queues one, and each reads all tombstones.
+/// Leaves one promotion for each object. Each deletion of a current version queues one, and each
+/// reads all tombstones.
 async fn remove_repeated_promotions(
     cx: &Cx,
     entries: Vec<QueueEntry>,
@@ -250,7 +254,8 @@ async fn process_entries(
         pacer.admit_entries(cx, page.len()).await;
         process_single_entries(cx, page).await?;
     }
-    // Small groups run beside each other. A large group runs alone, because it fills the window by itself.
+    // Small groups run beside each other. A large group runs alone, because it fills the window by
+    // itself.
     let (exclusive, small): (Vec<_>, Vec<_>) = groups
         .iter()
         .partition(|(group, drops)| group.is_upload || drops.len() >= CONCURRENT_ITEMS);
@@ -319,7 +324,8 @@ async fn process_group(
     Ok(())
 }
 
-/// Removes the finished entries in one commit. After a crash before that commit, they run again and find nothing to do.
+/// Removes the finished entries in one commit. After a crash before that commit, they run again and
+/// find nothing to do.
 async fn process_single_entries(cx: &Cx, entries: &[&QueueEntry]) -> Result<(), PeerError> {
     let mut window = Window::new(CONCURRENT_ITEMS);
     let mut removals = Vec::new();
@@ -427,7 +433,8 @@ async fn run_entry(cx: &Cx, job: &mut QueueItem) -> Result<Option<Duration>, Cle
 /// The delay of a job that waits for a node or for the end of a doubt.
 fn choose_retry_delay(now: OwnTime, job: &QueueItem) -> Duration {
     match upload_of(job) {
-        // Such a job needs every holder, and may wait for long. It backs off from the start of the upload, for lack of a better date.
+        // Such a job needs every holder, and may wait for long. It backs off from the start of the
+        // upload, for lack of a better date.
         Some(upload) => backoff_since(now, upload.stamp().wall(), UPLOAD_BACKOFF),
         None => RETRY_DELAY,
     }

@@ -1,9 +1,11 @@
 //! Measures quotas, and records those that are nearly or wholly used up.
 //!
-//! A quota is measured only after a sign of change, so an idle cluster sends nothing, and other buckets cost nothing:
+//! A quota is measured only after a sign of change, so an idle cluster sends nothing, and other
+//! buckets cost nothing:
 //!
 //! * A write under the quota, or a change of it, is noted by the node that serves the request.
-//! * A quota with a finding is measured by each node whose own counters change. That covers every kind of deletion.
+//! * A quota with a finding is measured by each node whose own counters change. That covers every
+//!   kind of deletion.
 //! * Each process looks at all quotas once, because notes do not survive a restart.
 
 use std::collections::BTreeMap;

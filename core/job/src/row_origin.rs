@@ -35,7 +35,8 @@ pub(crate) fn parse_origin(
     row_key: &[u8],
     value: &[u8],
 ) -> Result<RowOrigin, PeerError> {
-    // Fail for a row that the holders could not merge, so that it counts as damaged and is not sent.
+    // Fail for a row that the holders could not merge, so that it counts as damaged and is not
+    // sent.
     merge::merge_encoded(table, value.to_vec(), value.to_vec())?;
     let made = |row, data| RowOrigin { written: row, data, completion: None };
     if FULL_COPY_TABLES.contains(&table) {

@@ -34,7 +34,8 @@ pub(crate) async fn get_row<T: table::Decode>(
     Ok(table::decode_optional(table, get_value(cx, table, row_key).await?)?)
 }
 
-/// The saved progress of a job. A row that does not decode counts as none, and is logged with `warning`.
+/// The saved progress of a job. A row that does not decode counts as none, and is logged with
+/// `warning`.
 pub(crate) async fn load_progress_row<T: table::Decode>(
     cx: &Cx,
     row: &MetaRow<T>,
@@ -126,7 +127,8 @@ pub(crate) fn merge_op(table: Table, key: Vec<u8>, value: Vec<u8>) -> Op {
     Op::Merge { table, key, value, inline: None }
 }
 
-/// Commits `ops` on this node, unless one of these rows of [`Table::Meta`] has changed. Returns whether it did.
+/// Commits `ops` on this node, unless one of these rows of [`Table::Meta`] has changed. Returns
+/// whether it did.
 pub(crate) async fn commit_if_unchanged(
     cx: &Cx,
     rows: Rows,

@@ -32,7 +32,8 @@ use crate::{
     trash,
 };
 
-/// The pages of versions, and those about deleted data, that a measurement reads. An operator waits for it.
+/// The pages of versions, and those about deleted data, that a measurement reads. An operator waits
+/// for it.
 const PAGES_MAX: u32 = 1000;
 
 /// The versions of a bucket from which the others are extrapolated.
@@ -120,7 +121,8 @@ impl Measurement<'_> {
         Ok(())
     }
 
-    /// Reads only the parts of the queue that have data. The tombstones of a whole day are in between.
+    /// Reads only the parts of the queue that have data. The tombstones of a whole day are in
+    /// between.
     async fn add_deleted(&mut self) -> Result<(), PeerError> {
         let Self { cx, .. } = *self;
         let gate = BlockGate::load(cx).await?;

@@ -1,5 +1,5 @@
-//! Settings of background jobs that an operator can change while the node runs. They are stored in a row, and survive a
-//! restart.
+//! Settings of background jobs that an operator can change while the node runs. They are stored in
+//! a row, and survive a restart.
 
 mod shared;
 
@@ -39,7 +39,8 @@ const BACKGROUND_RATE_MIN: u64 = 12_500;
 const TRAFFIC_RATE_MIN: u64 = 62_500;
 
 mews_base::named_enum! {
-    /// A setting, or a value that can only be read. Names are those of Garage, where it has the same.
+    /// A setting, or a value that can only be read. Names are those of Garage, where it has the
+    /// same.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Variable {
         /// How much of the machine background jobs may use.
@@ -54,11 +55,13 @@ mews_base::named_enum! {
         DailySnapshot = "metadata-daily-snapshot",
         /// The number of other snapshots to keep.
         SnapshotsKept = "metadata-snapshots-kept",
-        /// How long after a snapshot the blocks of deleted data are kept, so that the snapshot can be restored completely.
+        /// How long after a snapshot the blocks of deleted data are kept, so that the snapshot can
+        /// be restored completely.
         SnapshotHold = "metadata-snapshot-hold",
         /// The maximum share of orphaned blocks, in percent. If there are more, none is deleted.
         OrphansMax = "orphans-max-percent",
-        /// The rate limit for blocks that this node sends for third copies, repairs and rebalancing.
+        /// The rate limit for blocks that this node sends for third copies, repairs and
+        /// rebalancing.
         BackgroundRate = "background-rate",
         /// When that limit is lifted.
         BackgroundHours = "background-hours",
@@ -183,7 +186,8 @@ impl From<PeerError> for SetError {
     }
 }
 
-/// Sets a variable at once, and stores it for later starts. Returns the snapshots that this has removed.
+/// Sets a variable at once, and stores it for later starts. Returns the snapshots that this has
+/// removed.
 pub async fn set(cx: &Cx, variable: Variable, value: &str) -> Result<Vec<SnapshotId>, SetError> {
     let mut tuning = cx.view().config.tuning;
     variable.set_in(&mut tuning, value).map_err(SetError::Value)?;
@@ -191,7 +195,8 @@ pub async fn set(cx: &Cx, variable: Variable, value: &str) -> Result<Vec<Snapsho
     Ok(store_value(cx, variable, value, |_| Some(stamp)).await?.unwrap_or_default())
 }
 
-/// Like [`set`], for a valid value. `choose_stamp` gets the stamp of the present value, and keeps that value by `None`.
+/// Like [`set`], for a valid value. `choose_stamp` gets the stamp of the present value, and keeps
+/// that value by `None`.
 async fn store_value(
     cx: &Cx,
     variable: Variable,

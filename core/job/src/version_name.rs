@@ -33,7 +33,8 @@ impl fmt::Display for VersionName {
     }
 }
 
-/// The bucket and the S3 key of a row. `None` if no client finds the row: its bucket is deleted, or has moved to other shards.
+/// The bucket and the S3 key of a row. `None` if no client finds the row: its bucket is deleted, or
+/// has moved to other shards.
 pub(crate) async fn locate_row(
     cx: &Cx,
     table: Table,

@@ -1,4 +1,5 @@
-//! Canned ACLs of buckets and objects: GetBucketAcl, PutBucketAcl, GetObjectAcl, PutObjectAcl, and grants in headers.
+//! Canned ACLs of buckets and objects: GetBucketAcl, PutBucketAcl, GetObjectAcl, PutObjectAcl, and
+//! grants in headers.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/acl-overview.html>
 
@@ -30,8 +31,8 @@ const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 
 const AUTHENTICATED_USERS: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
 
-/// Adds the canned ACL that means the same as the request's `x-amz-grant-*` headers, so that every rule about ACLs applies
-/// to them. Fails if there is none. `sender` is the ID of the access key.
+/// Adds the canned ACL that means the same as the request's `x-amz-grant-*` headers, so that every
+/// rule about ACLs applies to them. Fails if there is none. `sender` is the ID of the access key.
 pub(super) fn translate_grant_headers(
     request: &mut Request,
     sender: Option<&str>,
@@ -199,7 +200,8 @@ fn parse_document(document: &[u8], owner: &OwnerXml) -> Result<Acl, S3Error> {
     find_canned(&policy.access_control_list.grant, &owner.id)
 }
 
-/// The canned ACL that means the same as these grants. The owner, which has this ID, always has full control.
+/// The canned ACL that means the same as these grants. The owner, which has this ID, always has
+/// full control.
 fn find_canned(grants: &[Grant], owner: &str) -> Result<Acl, S3Error> {
     let mut all = Vec::new();
     let mut authenticated = Vec::new();

@@ -25,15 +25,15 @@ use mews_store::Table;
 use crate::error::S3Error;
 use regrowth::Regrowth;
 
-/// Prefetched blocks: while one is sent to the client, the next is read from disk. Only [distant](mews_domain::object::in_flight) nodes
-/// need more.
+/// Prefetched blocks: while one is sent to the client, the next is read from disk. Only
+/// [distant](mews_domain::object::in_flight) nodes need more.
 const PREFETCH_BLOCKS: usize = 2;
 
 /// A response renews its view after this time. Most responses end earlier, and need no renewal.
 const VIEW_MAX_AGE: Duration = Duration::from_secs(1);
 
-/// The body of a response. Its first slice is already loaded, so that errors before the first byte result in an error
-/// response.
+/// The body of a response. Its first slice is already loaded, so that errors before the first byte
+/// result in an error response.
 #[derive(Debug)]
 pub struct BodyStream {
     first: (BlockSlice, Bytes),
@@ -58,11 +58,11 @@ impl BodyStream {
         Ok(Self { first, rest: slices, is_unsigned, decryptor })
     }
 
-    /// Sends the whole body after the shell has received the head. An error ends the response before its declared
-    /// length, and the shell closes the connection, so that the client notices.
+    /// Sends the whole body after the shell has received the head. An error ends the response
+    /// before its declared length, and the shell closes the connection, so that the client notices.
     ///
-    /// Prefetching uses only spare memory. A response never waits for memory while it holds a block that is not being
-    /// sent: otherwise, responses could deadlock.
+    /// Prefetching uses only spare memory. A response never waits for memory while it holds a block
+    /// that is not being sent: otherwise, responses could deadlock.
     pub async fn send(self, cx: &Cx) -> Result<(), S3Error> {
         let Self { first: (mut current, mut ready), mut rest, is_unsigned, decryptor } = self;
         let decryptor = decryptor.as_ref();
@@ -70,7 +70,8 @@ impl BodyStream {
         let mut min_window = PREFETCH_BLOCKS;
         let mut renewing =
             RenewingView { cx: cx.clone(), renewed_at: cx.now().mono, renewed: false };
-        // The slices after the current one. The window loads the first of them; the others have no memory yet.
+        // The slices after the current one. The window loads the first of them; the others have no
+        // memory yet.
         let mut ahead = VecDeque::new();
         // Set from a shrinking until the loads are back at whole blocks.
         let mut regrowth: Option<Regrowth> = None;
@@ -173,8 +174,8 @@ async fn reserve_memory(cx: &Cx, slice: &BlockSlice, is_unsigned: bool) -> Resul
     }
 }
 
-/// The view of a response. Long responses renew it: an old view would delay new layouts, and would not find blocks that
-/// have moved.
+/// The view of a response. Long responses renew it: an old view would delay new layouts, and would
+/// not find blocks that have moved.
 struct RenewingView {
     cx: Cx,
     renewed_at: Instant,

@@ -57,7 +57,8 @@ impl S3Call {
         Self { request, signer: None, bucket: None, allowed, object: None }
     }
 
-    /// Whether the operation completes the authorisation, once it has read the document in the body.
+    /// Whether the operation completes the authorisation, once it has read the document in the
+    /// body.
     pub(crate) fn awaits_document(&self) -> bool {
         self.allowed == AccessGrant::ByObject && self.request.op.document_is_read()
     }
@@ -67,7 +68,8 @@ impl S3Call {
         self.bucket.as_ref().expect("serve answers NoSuchBucket before it calls such a handler")
     }
 
-    /// Only for operations that need a signature; see [`may_be_anonymous`](crate::access::may_be_anonymous).
+    /// Only for operations that need a signature; see
+    /// [`may_be_anonymous`](crate::access::may_be_anonymous).
     pub fn signer(&self) -> &Signer {
         self.signer.as_ref().expect("serve refuses the operation without a signature")
     }
@@ -87,7 +89,8 @@ impl S3Call {
         }
     }
 
-    /// Authorises the request again with the values of its document as `headers`, which policy conditions test.
+    /// Authorises the request again with the values of its document as `headers`, which policy
+    /// conditions test.
     pub(super) fn authorize_as_headers(
         &self,
         cx: &Cx,
@@ -134,14 +137,16 @@ impl S3Call {
         ))
     }
 
-    /// Tells the shell how to decode and check the request's body. Call it once, before the first pull.
+    /// Tells the shell how to decode and check the request's body. Call it once, before the first
+    /// pull.
     pub fn open_body(&self, cx: &Cx) -> Result<(), S3Error> {
         cx.open_body(self.body_decoder()?);
         Ok(())
     }
 
-    /// Like [`S3Call::open_body`], for the data of an object. Encrypts it with `encryptor`, and computes a checksum: of this
-    /// algorithm, or else of the request's, or else of the default one.
+    /// Like [`S3Call::open_body`], for the data of an object. Encrypts it with `encryptor`, and
+    /// computes a checksum: of this algorithm, or else of the request's, or else of the default
+    /// one.
     pub(super) fn open_object_body(
         &self,
         cx: &Cx,
@@ -150,7 +155,8 @@ impl S3Call {
         room: u64,
     ) -> Result<(), S3Error> {
         let mut decoder = self.body_decoder()?;
-        // A body that only just exceeds its quota is received whole, so that the refusal has the figures.
+        // A body that only just exceeds its quota is received whole, so that the refusal has the
+        // figures.
         decoder.limit_to_quota(room.saturating_add(cx.view().config.block_size.into()));
         let algorithm = checksum.or_else(|| decoder.algorithm()).unwrap_or(Algorithm::DEFAULT);
         decoder.require_checksum(algorithm)?;
@@ -195,7 +201,8 @@ fn empty_body_error() -> S3Error {
     S3Error::new(Code::MissingRequestBodyError, "Request Body is empty")
 }
 
-/// A handler's response. [`serve_request`](crate::serve::serve_request) adds the common headers (request ID, server).
+/// A handler's response. [`serve_request`](crate::serve::serve_request) adds the common headers
+/// (request ID, server).
 #[derive(Debug)]
 pub struct Response {
     pub head: ResponseHead,
@@ -240,7 +247,8 @@ impl Response {
     }
 }
 
-/// The owner in listings: the access key that has created the bucket, because there are no accounts.
+/// The owner in listings: the access key that has created the bucket, because there are no
+/// accounts.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct OwnerXml {

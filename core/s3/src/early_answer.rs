@@ -1,10 +1,11 @@
-//! Early answers to long copies and completions: `200`, the XML declaration, white space, and at last the result.
+//! Early answers to long copies and completions: `200`, the XML declaration, white space, and at
+//! last the result.
 //!
-//! A handler offers the head, because it knows when its checks have passed. The server of the port sends it, and keeps
-//! the client waiting until the handler has ended.
+//! A handler offers the head, because it knows when its checks have passed. The server of the port
+//! sends it, and keeps the client waiting until the handler has ended.
 //!
-//! A failure after the head breaks the connection. AWS sends an `<Error>` document instead, but some clients take any
-//! complete `200` for a success, and then delete the source of a rename.
+//! A failure after the head breaks the connection. AWS sends an `<Error>` document instead, but
+//! some clients take any complete `200` for a success, and then delete the source of a rename.
 
 use std::time::Duration;
 
@@ -29,14 +30,16 @@ use crate::{
     xml::DECLARATION,
 };
 
-/// Impatient clients wait ten seconds for a byte, so the first one leaves just before. Until then, errors keep their status.
+/// Impatient clients wait ten seconds for a byte, so the first one leaves just before. Until then,
+/// errors keep their status.
 const SILENCE_MAX: Duration = Duration::from_secs(9);
 
-/// Only work that has advanced within this time gets a head; a wait for a quorum ends with its status. With steady steps
-/// of up to ten seconds, the head still leaves within ten seconds.
+/// Only work that has advanced within this time gets a head; a wait for a quorum ends with its
+/// status. With steady steps of up to ten seconds, the head still leaves within ten seconds.
 const ADVANCE_AGE_MAX: Duration = Duration::from_secs(4);
 
-/// When the current version is read: a busy line may need seconds for that, and must not delay the head.
+/// When the current version is read: a busy line may need seconds for that, and must not delay the
+/// head.
 const READ_STAMP_AFTER: Duration = Duration::from_secs(5);
 
 const WHITE_SPACE_INTERVAL: Duration = Duration::from_secs(4);
@@ -44,8 +47,9 @@ const WHITE_SPACE_INTERVAL: Duration = Duration::from_secs(4);
 /// The fields of an early head that the rest of the work can contradict.
 const PROMISED_HEADERS: [&str; 2] = ["x-amz-version-id", "x-amz-copy-source-version-id"];
 
-/// Precedes the code and the message of a late failure. Caddy 2.6 ends a broken response as if it were complete. So this
-/// comment is never closed, which every XML parser refuses. The crate object_store parses nothing, but looks for the first word.
+/// Precedes the code and the message of a late failure. Caddy 2.6 ends a broken response as if it
+/// were complete. So this comment is never closed, which every XML parser refuses. The crate
+/// object_store parses nothing, but looks for the first word.
 const FAILURE_PREFIX: &str = "<!-- InternalError after the status 200. ";
 
 /// A handler's part of the early answer, for all attempts of its request.
@@ -60,14 +64,15 @@ pub(crate) struct EarlyHead<'a> {
     pub(crate) call: &'a S3Call,
     /// The header fields that are known already.
     pub(crate) known: Response,
-    /// The object that gets a new version, unless the write has a condition. Such a write takes its ID from the version
-    /// that it finds at its end.
+    /// The object that gets a new version, unless the write has a condition. Such a write takes its
+    /// ID from the version that it finds at its end.
     pub(crate) target: Option<&'a Target>,
 }
 
 impl EarlyAnswer {
     /// Runs the part of a request that moves data, and offers the head if that takes long and
-    /// [advances](Cx::record_advance). Call it only after the checks of permissions and preconditions.
+    /// [advances](Cx::record_advance). Call it only after the checks of permissions and
+    /// preconditions.
     pub(crate) async fn run_long_work<T>(
         &mut self,
         cx: &Cx,
@@ -133,12 +138,13 @@ pub enum AnswerState {
     Unsent,
     /// An early answer has ended with the result.
     Complete,
-    /// An early answer has no end, because the request has failed or its client has gone. The host breaks the connection.
+    /// An early answer has no end, because the request has failed or its client has gone. The host
+    /// breaks the connection.
     Broken,
 }
 
-/// Runs a request. If its handler offers an early head, sends that with the port's changes, then white space, and
-/// the end of the response.
+/// Runs a request. If its handler offers an early head, sends that with the port's changes, then
+/// white space, and the end of the response.
 pub async fn run_with_keep_alive(
     cx: &Cx,
     mut request: BoxFuture<'_, Result<Response, S3Error>>,

@@ -146,7 +146,8 @@ codes! {
     OperationAborted = 409,
     OwnershipControlsNotFoundError = 404,
     PreconditionFailed = 412,
-    /// The bucket's quota is exceeded. AWS has no quotas: the code is Ceph's, and Garage uses the same status.
+    /// The bucket's quota is exceeded. AWS has no quotas: the code is Ceph's, and Garage uses the
+    /// same status.
     QuotaExceeded = 403,
     ReplicationConfigurationNotFoundError = 404,
     /// The presigned request or its date is outside the allowed window.
@@ -166,8 +167,8 @@ codes! {
 /// The `Retry-After` of a 503, in seconds.
 const RETRY_AFTER_SECS: &str = "1";
 
-/// The pause before a retry while nodes reconnect. AWS's SDKs accept no longer one, and their three attempts then span
-/// ten seconds.
+/// The pause before a retry while nodes reconnect. AWS's SDKs accept no longer one, and their three
+/// attempts then span ten seconds.
 const RECONNECT_PAUSE_SECS: u32 = 5;
 
 const TOO_FEW_NODES: &str = "Too few nodes with this data are available. Please try again.";
@@ -204,9 +205,10 @@ impl S3Error {
         }
     }
 
-    /// The 503 for a failure that a reconnect or a restart ends. Both headers must name the same pause: boto3 reads only
-    /// `x-amz-retry-after`, in milliseconds, and the SDK for JavaScript reads whichever comes first. Older SDKs for Swift
-    /// would take the milliseconds for seconds if `Retry-After` were missing.
+    /// The 503 for a failure that a reconnect or a restart ends. Both headers must name the same
+    /// pause: boto3 reads only `x-amz-retry-after`, in milliseconds, and the SDK for JavaScript
+    /// reads whichever comes first. Older SDKs for Swift would take the milliseconds for seconds if
+    /// `Retry-After` were missing.
     fn disconnected(message: &str) -> Self {
         Self { headers: Vec::new(), ..Self::new(Code::ServiceUnavailable, message) }
             .header("retry-after", RECONNECT_PAUSE_SECS.to_string())
@@ -230,7 +232,8 @@ impl S3Error {
         Self::new(Code::OperationAborted, message)
     }
 
-    /// The 400 for an invalid parameter, header or element. AWS names it in `ArgumentName` and `ArgumentValue`.
+    /// The 400 for an invalid parameter, header or element. AWS names it in `ArgumentName` and
+    /// `ArgumentValue`.
     pub fn invalid_argument(
         name: &str,
         value: impl Into<String>,
@@ -274,8 +277,8 @@ impl S3Error {
         if self.refusal.is_some() { self } else { self.because(find()) }
     }
 
-    /// Returns the XML document. `resource` is the requested path, and the IDs are those of the response's headers. A
-    /// 304 and responses to HEAD have no body.
+    /// Returns the XML document. `resource` is the requested path, and the IDs are those of the
+    /// response's headers. A 304 and responses to HEAD have no body.
     pub fn to_xml(&self, resource: &str, request_id: &str, host_id: &str) -> Bytes {
         let mut text = String::with_capacity(512);
         text.push_str(xml::DECLARATION);
@@ -300,8 +303,8 @@ impl std::fmt::Display for S3Error {
 impl std::error::Error for S3Error {}
 
 impl Code {
-    /// Whether the store is at fault. It is not if it refuses an unsupported request or asks for fewer requests,
-    /// because any client can send too many.
+    /// Whether the store is at fault. It is not if it refuses an unsupported request or asks for
+    /// fewer requests, because any client can send too many.
     pub fn is_server_fault(self) -> bool {
         self.status() >= 500 && !matches!(self, Self::NotImplemented | Self::SlowDown)
     }
@@ -392,7 +395,8 @@ impl From<PeerError> for S3Error {
                 "A block of this object is damaged, and no intact replica was found. See the \
                  server log for the block.",
             ),
-            // A disk error that other replicas made up for never gets here. So a retry, or another node, may succeed.
+            // A disk error that other replicas made up for never gets here. So a retry, or another
+            // node, may succeed.
             PeerError::Disk(_) => Self::new(
                 Code::ServiceUnavailable,
                 "A disk error occurred. Please try again. See the server log for the reason.",

@@ -57,7 +57,8 @@ pub(super) fn build_cause(cx: &Cx, request: &Request, sender: Option<&str>) -> E
     EventSource { request, node: cx.view().node, sender, address }
 }
 
-/// Queues the event of an earlier try of the same request, which may have reached too few replicas. Idempotent.
+/// Queues the event of an earlier try of the same request, which may have reached too few replicas.
+/// Idempotent.
 pub(crate) async fn report_change(
     cx: &Cx,
     target: &Target,
@@ -66,8 +67,8 @@ pub(crate) async fn report_change(
     enqueue_event(cx, target, row.last_modified(), target.event_op(row)).await
 }
 
-/// Queues the event of a change made `at` this time, in a batch of its own. Skips old changes: replicas have forgotten
-/// their delivery, and no client retries for so long.
+/// Queues the event of a change made `at` this time, in a batch of its own. Skips old changes:
+/// replicas have forgotten their delivery, and no client retries for so long.
 pub(crate) async fn enqueue_event(
     cx: &Cx,
     target: &Target,

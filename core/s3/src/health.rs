@@ -1,5 +1,5 @@
-//! The health checks of MinIO, because compose files and load balancers were written for them. Also the refusal of its
-//! admin API.
+//! The health checks of MinIO, because compose files and load balancers were written for them. Also
+//! the refusal of its admin API.
 
 use mews_cluster::{
     node::{control, status::survival::Outage},
@@ -27,7 +27,8 @@ pub(super) enum HealthCheck {
 }
 
 impl HealthCheck {
-    /// `None` for any other request. With a signature, the same paths name objects of the bucket `minio`.
+    /// `None` for any other request. With a signature, the same paths name objects of the bucket
+    /// `minio`.
     pub(super) fn parse(head: &RequestHead) -> Option<Self> {
         let check = match head.path_and_query().0.strip_prefix(b"/minio/health/")? {
             b"live" => Self::Live,

@@ -45,7 +45,8 @@ fn find_kind(call: &S3Call) -> Option<EntryKind> {
     }
 }
 
-/// The failure in an entry, which is empty after a success. `None` for a refusal, which has changed nothing.
+/// The failure in an entry, which is empty after a success. `None` for a refusal, which has changed
+/// nothing.
 fn name_failure(error: Option<&S3Error>) -> Option<&'static str> {
     error.map_or(Some(""), |error| {
         matches!(error.code.status(), 500 | 503).then(|| error.code.name())

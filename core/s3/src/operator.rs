@@ -1,5 +1,5 @@
-//! Requests of operators, which the Admin API has authorised. They carry no signature, and have permissions for one
-//! bucket, which they name by its ID.
+//! Requests of operators, which the Admin API has authorised. They carry no signature, and have
+//! permissions for one bucket, which they name by its ID.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,7 +20,8 @@ use crate::{
     serve::{authorize_call, run_call},
 };
 
-/// Whether operators can use an operation. They create and delete buckets by calls of the Admin API.
+/// Whether operators can use an operation. They create and delete buckets by calls of the Admin
+/// API.
 pub(crate) fn is_for_operators(op: Operation) -> bool {
     !matches!(
         op,
@@ -35,8 +36,8 @@ pub(crate) fn is_for_operators(op: Operation) -> bool {
 /// What the Admin API has granted to a request.
 #[derive(Clone, Copy, Debug)]
 pub struct OperatorGrant {
-    /// They also decide about what else the request does: reading the source of a copy, comparing the object, or
-    /// bypassing its lock.
+    /// They also decide about what else the request does: reading the source of a copy, comparing
+    /// the object, or bypassing its lock.
     pub permissions: Permissions,
     /// For backups and restores, which the policy of a tenant must not hinder.
     pub ignores_policy: bool,

@@ -1,8 +1,8 @@
 //! Quotas of buckets and of access keys.
 //!
-//! A request that creates an object is checked against the quotas before its body is read and, if the body is long,
-//! again before the object becomes visible. Concurrent writes are not counted. So a bucket may exceed its quota by the
-//! size of all concurrent uploads.
+//! A request that creates an object is checked against the quotas before its body is read and, if
+//! the body is long, again before the object becomes visible. Concurrent writes are not counted. So
+//! a bucket may exceed its quota by the size of all concurrent uploads.
 //!
 //! A quota of size also limits metadata, and the [turnover](mews_cluster::node::turnover).
 
@@ -40,13 +40,15 @@ use crate::{
     error::{Code, S3Error},
 };
 
-/// The turnover in addition to twice the quota. It lets a camera replace a megabyte every ten seconds.
+/// The turnover in addition to twice the quota. It lets a camera replace a megabyte every ten
+/// seconds.
 const TURNOVER_MIN: u64 = 128 << 20;
 
 /// The turnover of a new bucket: far more than its row, because that outlives it on every node.
 const BUCKET_TURNOVER: u64 = 128 << 10;
 
-/// A copy that shares blocks adds only rows that refer to them: about a byte for this many bytes of data.
+/// A copy that shares blocks adds only rows that refer to them: about a byte for this many bytes of
+/// data.
 const SHARED_BYTES_PER_ROW_BYTE: u64 = 4096;
 
 /// The data that a request adds.
@@ -54,8 +56,8 @@ const SHARED_BYTES_PER_ROW_BYTE: u64 = 4096;
 pub(crate) enum Addition {
     /// An object of at least this size, or an upload.
     Object(u64),
-    /// A part, with the size of the one that it replaces. It is accepted if the final object would be, although the
-    /// replaced object is stored until the completion.
+    /// A part, with the size of the one that it replaces. It is accepted if the final object would
+    /// be, although the replaced object is stored until the completion.
     Part { size: u64, replaced: u64 },
     /// An object whose bytes and metadata are counted already.
     Completion,
@@ -155,8 +157,8 @@ pub(crate) struct QuotaCheck<'a> {
 }
 
 impl<'a> QuotaCheck<'a> {
-    /// Finds the quota of the bucket, and those of the signer and of the bucket's creator if they own it. Without the
-    /// latter, a key could open its bucket and fill it without a signature.
+    /// Finds the quota of the bucket, and those of the signer and of the bucket's creator if they
+    /// own it. Without the latter, a key could open its bucket and fill it without a signature.
     pub(crate) async fn load(cx: &Cx, call: &'a S3Call) -> Result<Self, S3Error> {
         let bucket = call.bucket();
         let signer = call.signer.as_ref();
@@ -175,8 +177,8 @@ impl<'a> QuotaCheck<'a> {
         Ok(Self { call, quotas })
     }
 
-    /// The first [check](Self::check) of a request with a body, which also charges its turnover. Returns the size that
-    /// the body may reach.
+    /// The first [check](Self::check) of a request with a body, which also charges its turnover.
+    /// Returns the size that the body may reach.
     pub(crate) async fn admit(
         &self,
         cx: &Cx,
@@ -190,7 +192,8 @@ impl<'a> QuotaCheck<'a> {
         Ok(room)
     }
 
-    /// [`Self::admit`] for an addition of which only `stored` bytes are stored anew. It shares the rest with its source.
+    /// [`Self::admit`] for an addition of which only `stored` bytes are stored anew. It shares the
+    /// rest with its source.
     pub(crate) async fn admit_copy(
         &self,
         cx: &Cx,
@@ -217,8 +220,8 @@ impl<'a> QuotaCheck<'a> {
         self.charge(cx, stored, weigh_tombstone(target) + kept.unwrap_or(0) + references).await
     }
 
-    /// Fails if the addition would exceed a quota. Does not count the object that it replaces, unless that stays as a
-    /// version.
+    /// Fails if the addition would exceed a quota. Does not count the object that it replaces,
+    /// unless that stays as a version.
     pub(crate) async fn check(
         &self,
         cx: &Cx,
@@ -287,8 +290,8 @@ impl<'a> QuotaCheck<'a> {
         Ok(())
     }
 
-    /// Charges the part of a stored body that was not `declared`. Its size is unknown after a failure: it may have filled
-    /// the `room`.
+    /// Charges the part of a stored body that was not `declared`. Its size is unknown after a
+    /// failure: it may have filled the `room`.
     pub(crate) async fn charge_undeclared(
         &self,
         cx: &Cx,
@@ -304,7 +307,8 @@ impl<'a> QuotaCheck<'a> {
         self.charge_stored(cx, size.saturating_sub(declared)).await;
     }
 
-    /// Charges bytes that are stored already. An allowance that is used up refuses the next request.
+    /// Charges bytes that are stored already. An allowance that is used up refuses the next
+    /// request.
     pub(crate) async fn charge_stored(&self, cx: &Cx, size: u64) {
         drop(self.charge(cx, size, 0).await);
     }
@@ -358,8 +362,8 @@ pub(crate) async fn admit(
     QuotaCheck::load(cx, call).await?.admit_copy(cx, target, added, added.size()).await
 }
 
-/// Whether there is room for tombstones or delete markers of this weight, even if they delete nothing. No deletion is
-/// refused: without room, or if that is unknown, it skips absent objects.
+/// Whether there is room for tombstones or delete markers of this weight, even if they delete
+/// nothing. No deletion is refused: without room, or if that is unknown, it skips absent objects.
 pub(crate) async fn admit_tombstones(cx: &Cx, call: &S3Call, weight: u64) -> bool {
     let Ok(quotas) = QuotaCheck::load(cx, call).await else { return false };
     let makes_markers = call.bucket().row.new_version_slot().is_some();
@@ -385,8 +389,8 @@ pub(crate) async fn admit_bucket(cx: &Cx, call: &S3Call) -> Result<(), S3Error> 
     QuotaCheck { call, quotas: vec![quota] }.charge(cx, 0, BUCKET_TURNOVER).await
 }
 
-/// The greatest size of an addition to an object that frees `replaced` bytes of another. The error explains why this one
-/// exceeds the quotas.
+/// The greatest size of an addition to an object that frees `replaced` bytes of another. The error
+/// explains why this one exceeds the quotas.
 fn find_room(
     quotas: Quotas,
     usage: BucketUsage,
@@ -407,7 +411,8 @@ fn find_room(
     let used = bytes.saturating_add(parts);
     let replaced = replaced.unwrap_or_default();
     let kept = used.saturating_sub(replaced).saturating_sub(added.replaced_part().unwrap_or(0));
-    // A write that does not increase the size is allowed, even if the bucket already exceeds its quota.
+    // A write that does not increase the size is allowed, even if the bucket already exceeds its
+    // quota.
     let room = max.saturating_sub(kept).max(added.replaced_part().unwrap_or(replaced));
     if added.size() <= room {
         return Ok(room);

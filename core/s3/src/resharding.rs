@@ -1,8 +1,9 @@
 //! Requests to a bucket that [moves](mews_store::table::reshard) to more shards.
 //!
-//! A request waits while its key is in transit. If it has used the key's old shard, it then asks that shard whether the
-//! key was frozen meanwhile. If not, the copy comes later and contains all that the request has written or seen.
-//! Otherwise, its outcome does not count: a read is repeated, and a write is answered with 503.
+//! A request waits while its key is in transit. If it has used the key's old shard, it then asks
+//! that shard whether the key was frozen meanwhile. If not, the copy comes later and contains all
+//! that the request has written or seen. Otherwise, its outcome does not count: a read is repeated,
+//! and a write is answered with 503.
 
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
@@ -35,7 +36,8 @@ pub(crate) async fn wait_for_key(
     Ok(())
 }
 
-/// Whether the outcome of an operation on a key counts. If not, the call has the bucket's newer row.
+/// Whether the outcome of an operation on a key counts. If not, the call has the bucket's newer
+/// row.
 pub(crate) async fn passes_freeze_check(
     cx: &Cx,
     call: &mut Cow<'_, S3Call>,

@@ -29,7 +29,8 @@ pub struct RequestSigner {
     key_id: String,
     secret: String,
     region: String,
-    /// The signing key of a day takes four HMACs. Clients with thousands of requests per second reuse it.
+    /// The signing key of a day takes four HMACs. Clients with thousands of requests per second
+    /// reuse it.
     cached_key: Option<(String, hmac::Key)>,
 }
 
@@ -71,9 +72,9 @@ impl RequestSigner {
         Self { secret: secret.into(), cached_key: None, ..self }
     }
 
-    /// Signs all relevant fields of the head, which must contain `host`. Adds `x-amz-date`, `x-amz-content-sha256`,
-    /// `authorization` and, with a trailer, `x-amz-trailer`. Returns the framer for a chunked body. Fails if the
-    /// target's query is malformed.
+    /// Signs all relevant fields of the head, which must contain `host`. Adds `x-amz-date`,
+    /// `x-amz-content-sha256`, `authorization` and, with a trailer, `x-amz-trailer`. Returns the
+    /// framer for a chunked body. Fails if the target's query is malformed.
     pub fn sign(
         &mut self,
         head: &mut RequestHead,
@@ -135,8 +136,9 @@ impl RequestSigner {
         Ok(ChunkEncoder { chain, trailer })
     }
 
-    /// Returns the raw target of a presigned URL for `method` on `target` (a path with an optional query) at `host`. It
-    /// is valid for `expires` from `now` on. Fails if the target's query is malformed.
+    /// Returns the raw target of a presigned URL for `method` on `target` (a path with an optional
+    /// query) at `host`. It is valid for `expires` from `now` on. Fails if the target's query is
+    /// malformed.
     pub fn presign(
         &mut self,
         method: &str,
@@ -206,7 +208,8 @@ impl std::fmt::Debug for RequestSigner {
 }
 
 impl ChunkEncoder {
-    /// Encodes the whole `body` in chunks of `chunk` bytes. Returns it unchanged if the head was not signed for chunks.
+    /// Encodes the whole `body` in chunks of `chunk` bytes. Returns it unchanged if the head was
+    /// not signed for chunks.
     pub fn encode(mut self, body: &[u8], chunk: usize) -> Vec<u8> {
         assert!(chunk > 0, "a chunk of no bytes ends the body");
         if self.chain.is_none() && self.trailer.is_none() {

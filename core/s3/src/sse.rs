@@ -1,5 +1,6 @@
-//! Server-side encryption, with the key of a client (SSE-C) or a key of the cluster (SSE-S3). Both encrypt the data of an
-//! object before it is cut into blocks, so that disks and other nodes have only encrypted bytes.
+//! Server-side encryption, with the key of a client (SSE-C) or a key of the cluster (SSE-S3). Both
+//! encrypt the data of an object before it is cut into blocks, so that disks and other nodes have
+//! only encrypted bytes.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/serv-side-encryption.html>
 
@@ -29,8 +30,9 @@ use crate::{
     },
 };
 
-/// Whether the upload of a part is encrypted with a key of the cluster. A policy that requires encryption also applies to
-/// the parts, which do not have the header. Without such a policy, nothing is read.
+/// Whether the upload of a part is encrypted with a key of the cluster. A policy that requires
+/// encryption also applies to the parts, which do not have the header. Without such a policy,
+/// nothing is read.
 pub(super) async fn has_encrypted_upload(
     cx: &Cx,
     request: &Request,
@@ -96,7 +98,8 @@ pub(super) fn part_encryptor(
     Ok(decryptor.map(|decryptor| decryptor.to_encryptor(*upload).with_new_salt(cx)))
 }
 
-/// minio-go repeats the request for SSE-S3 in a completion. The parts must be encrypted that way already.
+/// minio-go repeats the request for SSE-S3 in a completion. The parts must be encrypted that way
+/// already.
 pub(super) fn check_repeated_method(
     request: &Request,
     upload: Option<&Sse>,
@@ -120,7 +123,8 @@ pub(super) fn object_decryptor(
     decryptor_if_encrypted(cx, call, meta.sse.as_ref(), CUSTOMER_PREFIX)
 }
 
-/// The client's key in a request that completes or lists an upload, if any. Only the checksums need it.
+/// The client's key in a request that completes or lists an upload, if any. Only the checksums need
+/// it.
 pub(super) fn find_sent_key(
     cx: &Cx,
     call: &S3Call,

@@ -1,5 +1,5 @@
-//! Reads of unsupported settings. Clients such as Terraform and aws-cli read them first. So the response is that of AWS
-//! for a bucket whose setting was never set.
+//! Reads of unsupported settings. Clients such as Terraform and aws-cli read them first. So the
+//! response is that of AWS for a bucket whose setting was never set.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_Operations_Amazon_Simple_Storage_Service.html>
 
@@ -15,7 +15,8 @@ enum UnsetResponse {
     Error(Code, &'static str),
     /// A document with this root and this content.
     Document(&'static str, &'static str),
-    /// An empty list with this root. A read of a single entry, which `id` names, results in an error.
+    /// An empty list with this root. A read of a single entry, which `id` names, results in an
+    /// error.
     List(&'static str),
 }
 

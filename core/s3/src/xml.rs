@@ -1,8 +1,9 @@
 //! Reads and writes XML.
 //!
-//! XML 1.0 cannot represent most control characters, U+FFFE and U+FFFF, but keys may contain them. Documents have them as
-//! references nevertheless, like those of AWS: strict parsers refuse these, and no parser reads another key. Clients can
-//! avoid that by `encoding-type=url`. Error messages and the result of DeleteObjects replace them.
+//! XML 1.0 cannot represent most control characters, U+FFFE and U+FFFF, but keys may contain them.
+//! Documents have them as references nevertheless, like those of AWS: strict parsers refuse these,
+//! and no parser reads another key. Clients can avoid that by `encoding-type=url`. Error messages
+//! and the result of DeleteObjects replace them.
 
 pub(crate) mod common;
 mod elements;
@@ -22,18 +23,20 @@ pub const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 /// The namespace of all S3 documents except errors.
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
-/// The maximum size of a `SampleDelete` document: 1,000 keys of 1,024 bytes with their markup, and the same again for
-/// references.
+/// The maximum size of a `SampleDelete` document: 1,000 keys of 1,024 bytes with their markup, and
+/// the same again for references.
 pub const DELETE_XML_MAX: u32 = 2 << 20;
 
-/// The maximum size of a `CompleteMultipartUpload` document: 10,000 parts, each with an ETag and every kind of
-/// checksum.
+/// The maximum size of a `CompleteMultipartUpload` document: 10,000 parts, each with an ETag and
+/// every kind of checksum.
 pub const COMPLETE_XML_MAX: u32 = 6 << 20;
 
-/// The maximum size of a `WebsiteConfiguration`: 1,000 rules with all their markup, and the maximum text of a website.
+/// The maximum size of a `WebsiteConfiguration`: 1,000 rules with all their markup, and the maximum
+/// text of a website.
 pub const WEBSITE_XML_MAX: u32 = 1 << 20;
 
-/// The maximum size of a `LifecycleConfiguration`: 1,000 rules with all their markup, and the maximum text of them.
+/// The maximum size of a `LifecycleConfiguration`: 1,000 rules with all their markup, and the
+/// maximum text of them.
 pub const LIFECYCLE_XML_MAX: u32 = 1 << 20;
 
 /// The maximum size of any other document.
@@ -42,8 +45,9 @@ pub const DOCUMENT_MAX: u32 = 64 << 10;
 /// The maximum nesting of elements. The deepest S3 document read here needs four levels.
 const DEPTH_MAX: usize = 16;
 
-/// Events that the parser buffers while it searches the rest of a list whose elements are not adjacent: 1.5 MiB. A CORS
-/// configuration of [`DOCUMENT_MAX`] has fewer, and no other document that is parsed as a whole has such lists.
+/// Events that the parser buffers while it searches the rest of a list whose elements are not
+/// adjacent: 1.5 MiB. A CORS configuration of [`DOCUMENT_MAX`] has fewer, and no other document
+/// that is parsed as a whole has such lists.
 const BUFFERED_EVENTS_MAX: NonZeroUsize = NonZeroUsize::new(16 << 10).expect("not zero");
 
 /// Serialises `value` as an element `root` of the S3 namespace.
@@ -101,7 +105,8 @@ pub fn parse<T: DeserializeOwned>(document: &[u8], root: &str) -> Result<T, S3Er
     deserialize_text(decode_and_check(document, root)?)
 }
 
-/// Like [`parse`], for types that refuse unknown elements: these are `NotImplemented`. Ignores attributes, which only declare namespaces here.
+/// Like [`parse`], for types that refuse unknown elements: these are `NotImplemented`. Ignores
+/// attributes, which only declare namespaces here.
 pub fn parse_strict<T: DeserializeOwned>(document: &[u8], root: &str) -> Result<T, S3Error> {
     let bare = without_attributes(decode_and_check(document, root)?);
     deserialize_text(&bare.map_err(|error| malformed_error(&describe_with_causes(error)))?)
@@ -151,7 +156,8 @@ fn deserialize_text<T: DeserializeOwned>(text: &str) -> Result<T, S3Error> {
     })
 }
 
-/// The name of an unknown element, which serde only reports in its message. It may belong to a newer feature of S3.
+/// The name of an unknown element, which serde only reports in its message. It may belong to a
+/// newer feature of S3.
 fn find_unknown_element(message: &str) -> Option<&str> {
     let rest = message.strip_prefix("unknown field `");
     let (name, _) = rest.or_else(|| message.strip_prefix("unknown variant `"))?.split_once('`')?;
@@ -192,8 +198,8 @@ fn check_structure(text: &str, root: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the structure of a document: one root with the right name, only blanks and comments around it, no document
-/// type, limited nesting.
+/// Checks the structure of a document: one root with the right name, only blanks and comments
+/// around it, no document type, limited nesting.
 struct StructureChecker<'a> {
     root: &'a str,
     depth: usize,
@@ -250,8 +256,8 @@ impl<'a> StructureChecker<'a> {
 
 pub use mews_domain::limits::is_xml_text;
 
-/// Appends `<name>value</name>`, and replaces characters that XML cannot represent with U+FFFD. For texts that people
-/// read.
+/// Appends `<name>value</name>`, and replaces characters that XML cannot represent with U+FFFD. For
+/// texts that people read.
 pub(crate) fn push_element_lossy(out: &mut String, name: &str, value: &str) {
     out.push('<');
     out.push_str(name);

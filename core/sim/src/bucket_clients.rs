@@ -1,5 +1,6 @@
-//! Clients that create and delete buckets and write objects into them. If two clients create a bucket with the same
-//! name, one of them wins. The deletion of a bucket must not delete acknowledged objects: see [`bucket_timeline`].
+//! Clients that create and delete buckets and write objects into them. If two clients create a
+//! bucket with the same name, one of them wins. The deletion of a bucket must not delete
+//! acknowledged objects: see [`bucket_timeline`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,8 @@ use crate::{
 /// The number of names in use at a time.
 const ACTIVE_NAMES: u64 = 2;
 
-/// The number of requests for a name before another one replaces it. It is small enough for the search for an order.
+/// The number of requests for a name before another one replaces it. It is small enough for the
+/// search for an order.
 const REQUESTS_PER_NAME: usize = 24;
 
 const KEYS: [&str; 2] = ["a", "b"];
@@ -177,8 +179,8 @@ impl BucketClients {
         self.pending.insert(request, pending);
     }
 
-    /// Handles the answer to a request, or its broken connection. Returns the client, and the error in the answer, if
-    /// any.
+    /// Handles the answer to a request, or its broken connection. Returns the client, and the error
+    /// in the answer, if any.
     pub fn handle_response(
         &mut self,
         request: u64,
@@ -289,8 +291,9 @@ impl BucketClients {
     }
 }
 
-/// Whether this may be the answer of a node that was disconnected while the bucket was deleted and another one created
-/// with its name. Until the node gets those changes, it finds nothing under the key.
+/// Whether this may be the answer of a node that was disconnected while the bucket was deleted and
+/// another one created with its name. Until the node gets those changes, it finds nothing under the
+/// key.
 fn may_see_older_bucket(step: &NameStep, recorded: &[NameOperation]) -> bool {
     let finds_nothing = match step {
         NameStep::DeleteObject(_) | NameStep::Read(_, None) => true,

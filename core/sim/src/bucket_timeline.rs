@@ -1,12 +1,14 @@
-//! Checks the requests to a bucket's name: whether there is an order in which every answer is right, and which agrees
-//! with time. A request that ended before another one began precedes it (Wing and Gong, 1993).
+//! Checks the requests to a bucket's name: whether there is an order in which every answer is
+//! right, and which agrees with time. A request that ended before another one began precedes it
+//! (Wing and Gong, 1993).
 //!
-//! A request that was not acknowledged may have taken effect once, between its start and its end, or not at all. There
-//! are three exceptions:
-//! * A request to create may have taken effect a second time before that: another proposer finished its proposal, and
-//!   then deleted the bucket.
+//! A request that was not acknowledged may have taken effect once, between its start and its end,
+//! or not at all. There are three exceptions:
+//! * A request to create may have taken effect a second time before that: another proposer finished
+//!   its proposal, and then deleted the bucket.
 //! * Of two concurrent deletions of a bucket, both may be acknowledged.
-//! * Listings are not repaired. During a write or deletion of an object, one listing may show it and the next one not.
+//! * Listings are not repaired. During a write or deletion of an object, one listing may show it
+//!   and the next one not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,11 +28,12 @@ enum NameState {
 pub enum NameStep {
     /// Creates a bucket, or finds that there is one: all clients have the same key, so they own it.
     CreateBucket,
-    /// Deletes a bucket without objects. Also if it existed at first, and another request deleted it.
+    /// Deletes a bucket without objects. Also if it existed at first, and another request deleted
+    /// it.
     DeleteBucket,
     Put(String, u64),
-    /// Deletes an object, or finds none. A deleted bucket has no objects either: a node that has missed the
-    /// deletion reports the object as absent, not the bucket.
+    /// Deletes an object, or finds none. A deleted bucket has no objects either: a node that has
+    /// missed the deletion reports the object as absent, not the bucket.
     DeleteObject(String),
     /// Reads a key, with this result; for a deleted bucket, as with [`NameStep::DeleteObject`].
     Read(String, Option<u64>),
@@ -99,13 +102,14 @@ fn overlaps_a_write(listing: &NameOperation, all: &[NameOperation]) -> bool {
 
 struct NameOrderSearch<'a> {
     operations: &'a [NameOperation],
-    /// Dead ends of the search: the requests that had taken effect or never can, and the state that they led to.
+    /// Dead ends of the search: the requests that had taken effect or never can, and the state that
+    /// they led to.
     dead_ends: BTreeSet<(u128, NameState)>,
 }
 
 impl NameOrderSearch<'_> {
-    /// Whether the other requests are possible after those in `done`, which led to `state`. `last_begin` is the start
-    /// of the last of them.
+    /// Whether the other requests are possible after those in `done`, which led to `state`.
+    /// `last_begin` is the start of the last of them.
     fn can_order_rest(&mut self, done: u128, last_begin: Tick, state: &NameState) -> bool {
         let all = self.operations;
         let left =
@@ -179,8 +183,8 @@ impl NameOrderSearch<'_> {
     }
 }
 
-/// Whether an unacknowledged request can replace another one. It can if it is the same, excludes nothing more, and has
-/// no more time left.
+/// Whether an unacknowledged request can replace another one. It can if it is the same, excludes
+/// nothing more, and has no more time left.
 fn can_replace(
     (at, one): (usize, &NameOperation),
     (than, other): (usize, &NameOperation),

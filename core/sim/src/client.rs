@@ -1,7 +1,8 @@
 //! Simulated clients: their signed requests, and the interpretation of the answers.
 //!
-//! Every object records the requests that created it. Its origin, the request that uploaded the bytes, puts its number
-//! into the metadata, which copies inherit. A copy puts its number into the redirect location, which is not inherited.
+//! Every object records the requests that created it. Its origin, the request that uploaded the
+//! bytes, puts its number into the metadata, which copies inherit. A copy puts its number into the
+//! redirect location, which is not inherited.
 
 use bytes::Bytes;
 use mews_core::{

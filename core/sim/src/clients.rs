@@ -31,8 +31,8 @@ pub struct Workload {
     pub block_size: u64,
     /// The length of the longest payload stored in a row.
     pub inline_max: u64,
-    /// Whether to use all operations: copies of changing objects, DeleteObjects, multipart uploads, UploadPartCopy,
-    /// ranges, pages and delimiters.
+    /// Whether to use all operations: copies of changing objects, DeleteObjects, multipart uploads,
+    /// UploadPartCopy, ranges, pages and delimiters.
     pub all_operations: bool,
     /// Whether some objects are written only if they do not exist.
     pub conditional: bool,
@@ -40,7 +40,8 @@ pub struct Workload {
     pub tags: bool,
     /// Whether the bucket keeps versions.
     pub versions: bool,
-    /// Whether clients enable and suspend versioning as they go, so that there are null versions among the others.
+    /// Whether clients enable and suspend versioning as they go, so that there are null versions
+    /// among the others.
     pub null_versions: bool,
     /// Whether clients also delete current versions by ID, on [keys of their own](stacks).
     pub deletes_current_versions: bool,

@@ -34,7 +34,8 @@ fn derive_node_id(host: usize) -> NodeId {
 }
 
 impl Cluster {
-    /// Hosts with empty disks, switched off, and a network between them. `zones` contains the zone of each.
+    /// Hosts with empty disks, switched off, and a network between them. `zones` contains the zone
+    /// of each.
     pub fn new(
         seed: u64,
         zones: &[usize],
@@ -96,7 +97,8 @@ impl Cluster {
         self.world.now = self.world.now.after(time);
     }
 
-    /// Advances the time while all hosts are suspended. Events that were due meanwhile happen afterwards.
+    /// Advances the time while all hosts are suspended. Events that were due meanwhile happen
+    /// afterwards.
     pub fn skip_time(&mut self, time: Duration) {
         self.world.now = self.world.now.after(time);
     }

@@ -1,5 +1,5 @@
-//! Checks that the disks of an idle node or cluster are consistent: every row is referenced, every block is counted and
-//! has a file, and every counter equals a recount.
+//! Checks that the disks of an idle node or cluster are consistent: every row is referenced, every
+//! block is counted and has a file, and every counter equals a recount.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,8 @@ use crate::host::Host;
 /// Data that a row refers to: its position and id, and its expected length in bytes.
 type ReferencedData = BTreeMap<(Position, VersionId), u64>;
 
-/// All errors on an idle single node. Queued work that is due later (tombstones) is correct; overdue work is an error.
+/// All errors on an idle single node. Queued work that is due later (tombstones) is correct;
+/// overdue work is an error.
 pub fn check_idle_node(host: &Host) -> Vec<String> {
     let Some((db, _)) = host.stores() else { return vec!["the node is not running".into()] };
     let boot = db.boot();
@@ -33,8 +34,8 @@ pub fn check_idle_node(host: &Host) -> Vec<String> {
     errors
 }
 
-/// All errors in the rows that clients have caused, on a single node or in a whole cluster. `is_writer_alive` tells whether the
-/// writer with this boot number and node may still be at work.
+/// All errors in the rows that clients have caused, on a single node or in a whole cluster.
+/// `is_writer_alive` tells whether the writer with this boot number and node may still be at work.
 ///
 /// # Errors
 /// A row that does not decode.
@@ -150,7 +151,8 @@ impl ConsistencyCheck<'_> {
         Ok(referenced)
     }
 
-    /// `objects` has the key of the first page of each object's manifest, and the object's name and size.
+    /// `objects` has the key of the first page of each object's manifest, and the object's name and
+    /// size.
     fn check_manifests(
         &mut self,
         objects: &BTreeMap<Vec<u8>, (String, u64)>,
@@ -278,8 +280,8 @@ impl ConsistencyCheck<'_> {
         Ok(())
     }
 
-    /// Block lists must be complete for all referenced data, and there must be no others. Returns all pairs of a block
-    /// and the data that lists it.
+    /// Block lists must be complete for all referenced data, and there must be no others. Returns
+    /// all pairs of a block and the data that lists it.
     fn check_block_lists(
         &mut self,
         referenced: &ReferencedData,
@@ -371,7 +373,8 @@ impl ConsistencyCheck<'_> {
         Ok(self.map_rows(Table::Meta, parse)?.into_iter().flatten().collect())
     }
 
-    /// There must be a file for each counted block, and no others in the data directory but those of `kept` blocks.
+    /// There must be a file for each counted block, and no others in the data directory but those
+    /// of `kept` blocks.
     fn check_block_files(&mut self, host: &Host, blocks: &BTreeSet<Hash>, kept: &BTreeSet<Hash>) {
         let mut found = BTreeSet::new();
         for path in host.disk().mem.list_files() {
@@ -385,7 +388,8 @@ impl ConsistencyCheck<'_> {
                 .and_then(Hash::from_hex)
                 .is_some_and(|block| blocks.contains(&block) || kept.contains(&block))
             {
-                // It was unlinked, and a power failure has restored it. The monthly scrub unlinks it again.
+                // It was unlinked, and a power failure has restored it. The monthly scrub unlinks
+                // it again.
                 continue;
             }
             match Hash::from_hex(name.trim_end_matches(".zst")) {
@@ -474,7 +478,8 @@ pub fn has_queued_work(host: &Host) -> bool {
     host.stores().is_some_and(|(db, _)| db.read(look).unwrap_or(true))
 }
 
-/// The queued work on a host: the number of items, and a description of the first. `None` if there is none.
+/// The queued work on a host: the number of items, and a description of the first. `None` if there
+/// is none.
 pub fn describe_queue(host: &Host) -> Result<Option<String>, String> {
     let Some((db, _)) = host.stores() else { return Err("the node is not running".into()) };
     let mut jobs = db.read(read_queue).map_err(|error| error.to_string())?;

@@ -1,5 +1,5 @@
-//! Checks that a cluster has converged: all replicas of each row are equal, byte for byte, and no node has rows that it
-//! should not have. Also checks that all rows together are consistent.
+//! Checks that a cluster has converged: all replicas of each row are equal, byte for byte, and no
+//! node has rows that it should not have. Also checks that all rows together are consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,8 +90,8 @@ pub(crate) fn compare_hosts(hosts: &[&Host], is_lost: &dyn Fn(Hash) -> bool) -> 
     errors
 }
 
-/// The blocks that objects may refer to. Excludes the leftovers of aborted writes, which may be lost with a disk: jobs
-/// drop their data after a day, and the operator their references.
+/// The blocks that objects may refer to. Excludes the leftovers of aborted writes, which may be
+/// lost with a disk: jobs drop their data after a day, and the operator their references.
 fn collect_live_blocks(hosts: &[&Host]) -> Result<BTreeSet<Hash>, String> {
     let mut listed = BTreeSet::new();
     for host in hosts {
@@ -145,7 +145,8 @@ pub(crate) fn read_rows(
     cluster.hosts[host].read_rows(table)
 }
 
-/// The errors in a table. `belongs` tells whether a node must have a row; `None` if either is right.
+/// The errors in a table. `belongs` tells whether a node must have a row; `None` if either is
+/// right.
 fn compare_table(
     hosts: &[&Host],
     table: Table,

@@ -1,5 +1,6 @@
-//! Checks that every object that a write quorum has is complete on all its holders. Unlike [`convergence`](crate::convergence), it
-//! allows writes and deletions that were never acknowledged.
+//! Checks that every object that a write quorum has is complete on all its holders. Unlike
+//! [`convergence`](crate::convergence), it allows writes and deletions that were never
+//! acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +83,8 @@ pub(crate) fn check_copies_except(
     Ok(())
 }
 
-/// For each block of each object that a write quorum has: the object's key, and the running hosts with the block's file.
+/// For each block of each object that a write quorum has: the object's key, and the running hosts
+/// with the block's file.
 pub(crate) fn locate_blocks(
     cluster: &Cluster,
     observer: &Host,

@@ -1,5 +1,5 @@
-//! An object with a number that clients increment by conditional writes. Each acknowledged write must count exactly
-//! once, whatever else happens.
+//! An object with a number that clients increment by conditional writes. Each acknowledged write
+//! must count exactly once, whatever else happens.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use crate::{client::ClientRequest, rng::Rng};
 /// The key of the object.
 pub const KEY: &str = "counter";
 
-/// Every fifth value is padded to this length, so that it is stored in blocks. The others are stored inline.
+/// Every fifth value is padded to this length, so that it is stored in blocks. The others are
+/// stored inline.
 const LONG_VALUE_LEN: usize = 9000;
 
 /// The bounds on the counter's value, from the increments that were sent, acknowledged and refused.
@@ -58,7 +59,8 @@ impl CounterModel {
         self.acknowledged
     }
 
-    /// Checks a read that began when the lower bound was `least`. `body` is `None` if there is no object.
+    /// Checks a read that began when the lower bound was `least`. `body` is `None` if there is no
+    /// object.
     pub fn check_read(
         &mut self,
         client: u64,

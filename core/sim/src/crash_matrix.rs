@@ -295,7 +295,8 @@ fn get_object(sim: &mut SingleNodeSim, key: &str) -> Result<Option<Vec<u8>>, Str
     }
 }
 
-/// Crashes before and inside every event, for one case and one seed. Returns the number of crashes, or the errors.
+/// Crashes before and inside every event, for one case and one seed. Returns the number of crashes,
+/// or the errors.
 ///
 /// # Errors
 /// All errors, one per line.

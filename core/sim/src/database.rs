@@ -1,8 +1,8 @@
-//! The metadata database of a host: redb on a simulated disk with torn and lost writes, or in-memory tables, which are
-//! faster.
+//! The metadata database of a host: redb on a simulated disk with torn and lost writes, or
+//! in-memory tables, which are faster.
 //!
-//! The in-memory tables commit transactions atomically and durably. The runs with redb show that redb does the same on
-//! such a disk.
+//! The in-memory tables commit transactions atomically and durably. The runs with redb show that
+//! redb does the same on such a disk.
 
 use std::{
     collections::VecDeque,
@@ -56,7 +56,8 @@ pub struct DatabaseDisk {
     pub disk_image: DiskImage,
     /// A planted fault: the journal is not synced.
     pub skips_journal_sync: bool,
-    /// A disaster has taken the journal, or damage its rows. Otherwise, a journal that does not replay is a bug.
+    /// A disaster has taken the journal, or damage its rows. Otherwise, a journal that does not
+    /// replay is a bug.
     pub has_lost_journal: bool,
     tables: Arc<Mutex<MemoryTables>>,
 }
@@ -158,8 +159,8 @@ impl DatabaseDisk {
         (self.engine == Engine::Map).then(|| read(&self.lock_tables().store))
     }
 
-    /// Flips a bit in every fourth payload of the in-memory tables. With redb, such a value would read as empty because
-    /// of its wrong checksum. If `unnoticed`, the damaged value is returned.
+    /// Flips a bit in every fourth payload of the in-memory tables. With redb, such a value would
+    /// read as empty because of its wrong checksum. If `unnoticed`, the damaged value is returned.
     pub fn corrupt_payloads(&self, rng: &mut Rng, unnoticed: bool) {
         let mut rows = self.lock_tables();
         let payloads: Vec<(Vec<u8>, Vec<u8>)> = rows
@@ -398,7 +399,8 @@ impl Database {
         }
     }
 
-    /// Declares this database to be older than that of start `before`. As [`Db::advance_boot_past`].
+    /// Declares this database to be older than that of start `before`. As
+    /// [`Db::advance_boot_past`].
     ///
     /// # Errors
     /// Errors of the engine.

@@ -1,6 +1,6 @@
-//! Disasters: losses and absences that take hours or days to recover from. They follow the quick faults of a run, one
-//! after the other. Clients work before, during and after each of them, and the cluster must be healthy again within an
-//! hour of its end.
+//! Disasters: losses and absences that take hours or days to recover from. They follow the quick
+//! faults of a run, one after the other. Clients work before, during and after each of them, and
+//! the cluster must be healthy again within an hour of its end.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ use crate::{
 pub enum Disaster {
     /// It is off for longer than tombstones live.
     Absence,
-    /// It is off, and is replaced or removed meanwhile. Days later, it is switched on and gets a role again.
+    /// It is off, and is replaced or removed meanwhile. Days later, it is switched on and gets a
+    /// role again.
     Replacement,
     /// It loses its database, but not its data disk.
     DatabaseLoss,
@@ -29,8 +30,8 @@ pub enum Disaster {
     HostRestore,
     /// Its database is restored from a copy that is older than the life of tombstones.
     OldRestore,
-    /// It runs for a day with an empty database, as if the metadata disk were not mounted. Then it gets the right one
-    /// back.
+    /// It runs for a day with an empty database, as if the metadata disk were not mounted. Then it
+    /// gets the right one back.
     WrongDatabase,
     /// It and another host have each other's data disks, until an operator corrects that.
     DiskSwap,
@@ -40,15 +41,18 @@ pub enum Disaster {
     DiskReadOnly,
     /// Its clock is days off for a while.
     ClockJump,
-    /// A write quorum is partitioned from the others and continues to serve clients, while the others skip it as dead.
+    /// A write quorum is partitioned from the others and continues to serve clients, while the
+    /// others skip it as dead.
     CutOffSide,
     /// Bits of small objects flip in its database.
     RowRot,
     /// It is replaced, and gets its role back before the replacement is complete.
     OverlappingLayouts,
-    /// It is cut off and still serves clients for a while. Then it is replaced, and gets a role again days later.
+    /// It is cut off and still serves clients for a while. Then it is replaced, and gets a role
+    /// again days later.
     CutOffReplacement,
-    /// It is off, and is replaced. It has no hardware clock, so days later it starts with the time of its stop.
+    /// It is off, and is replaced. It has no hardware clock, so days later it starts with the time
+    /// of its stop.
     StoppedClock,
     /// It goes down, and its journal is lost or damaged.
     JournalLoss,
@@ -92,7 +96,8 @@ impl Disaster {
         Self::FullDiskAtStart,
     ];
 
-    /// The disasters at a start. They need redb: the in-memory tables have no journal and no format.
+    /// The disasters at a start. They need redb: the in-memory tables have no journal and no
+    /// format.
     pub const AT_START: [Self; 3] = [Self::JournalLoss, Self::Migration, Self::FullDiskAtStart];
 
     /// The name in scenarios.
@@ -196,8 +201,8 @@ impl Stress {
 
     /// [`Stress::converge`] for a cluster whose queued work may be days old.
     pub(crate) fn converge_within_days(&mut self) -> Result<(), String> {
-        // Work that waits for a missing holder, or for the end of an upload, is retried less and less often, finally
-        // daily.
+        // Work that waits for a missing holder, or for the end of an upload, is retried less and
+        // less often, finally daily.
         for _ in 0..WORK_DAYS_MAX {
             self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
             if !convergence::has_queued_work(&self.cluster) {
@@ -210,8 +215,8 @@ impl Stress {
             if !convergence::has_queued_work(&self.cluster) {
                 return Err(error);
             }
-            // A retry that falls due in skipped time runs before the hosts have connected again, and fails. So be awake
-            // for the next hourly one, and for the next daily one.
+            // A retry that falls due in skipped time runs before the hosts have connected again,
+            // and fails. So be awake for the next hourly one, and for the next daily one.
             self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
             self.cluster.skip_time(woke.after(DAY - SYNC_TIME).since(self.cluster.world.now));
             // The connections have timed out.
@@ -221,7 +226,8 @@ impl Stress {
         Ok(())
     }
 
-    /// If two hosts collect a tombstone at the same moment, the slower host learns only at its next daily retry that its job is done.
+    /// If two hosts collect a tombstone at the same moment, the slower host learns only at its next
+    /// daily retry that its job is done.
     fn converge_despite_obsolete_jobs(&mut self) -> Result<(), String> {
         let Err(error) = self.converge() else { return Ok(()) };
         if !convergence::compare_replicas(&self.cluster).is_empty() {
@@ -266,7 +272,8 @@ impl Stress {
                 let image = self.cluster.hosts[host].snapshot_disks();
                 self.allow_requests(PHASE_OPS);
                 self.serve_all()?;
-                // A host does not notice a restore to a state of the same process that is younger than 30 s.
+                // A host does not notice a restore to a state of the same process that is younger
+                // than 30 s.
                 self.run_until(self.cluster.world.now.after(MINUTE))?;
                 self.stop_host(host, Crash::Power);
                 self.cluster.hosts[host].roll_back(&mut self.cluster.world, image);
@@ -319,8 +326,8 @@ impl Stress {
         Ok(())
     }
 
-    /// Clients continue, and then the cluster is idle for a day. At the end, tombstones of the running hosts are
-    /// collected.
+    /// Clients continue, and then the cluster is idle for a day. At the end, tombstones of the
+    /// running hosts are collected.
     fn run_for_days(&mut self) -> Result<(), String> {
         self.cluster.world.stats.absences += 1;
         // If the host is the only one, clients wait until it is back.
@@ -332,13 +339,15 @@ impl Stress {
     }
 
     pub(crate) fn idle_for_days(&mut self) -> Result<(), String> {
-        // Twice the maximum life of tombstones, and the anti-entropy run that finds them on all holders.
+        // Twice the maximum life of tombstones, and the anti-entropy run that finds them on all
+        // holders.
         self.run_until(self.cluster.world.now.after(20 * MINUTE + SYNC_TIME))?;
         self.cluster.skip_time(DAY);
         self.run_until(self.cluster.world.now.after(SYNC_TIME))
     }
 
-    /// No client uses the host while it has no rows: with one copy, it would report that nothing exists.
+    /// No client uses the host while it has no rows: with one copy, it would report that nothing
+    /// exists.
     fn run_wrong_database(&mut self, host: usize) -> Result<(), String> {
         self.serve_all()?;
         self.stop_host(host, Crash::Power);
@@ -412,8 +421,8 @@ impl Stress {
         Ok(())
     }
 
-    /// Clients are on the side that is skipped. All writes acknowledged there must exist once both sides are connected
-    /// again.
+    /// Clients are on the side that is skipped. All writes acknowledged there must exist once both
+    /// sides are connected again.
     fn run_cut_off_side(&mut self) -> Result<(), String> {
         let replication = usize::from(self.plan.replication);
         let lost = replication / 2 + 1;
@@ -456,7 +465,8 @@ impl Stress {
         Ok(())
     }
 
-    /// A host continues to serve clients without the others. Their writes reach only its own database.
+    /// A host continues to serve clients without the others. Their writes reach only its own
+    /// database.
     fn serve_cut_off(&mut self, host: usize) -> Result<(), String> {
         let rest: Vec<usize> =
             (0..self.cluster.hosts.len()).filter(|other| *other != host).collect();
@@ -510,8 +520,8 @@ impl Stress {
         world.trace.record(world.now, format_args!("{what}"));
     }
 
-    /// Removes a host that is off from the layout. Days later it boots and gets a role again, at once or after it has
-    /// removed its old rows.
+    /// Removes a host that is off from the layout. Days later it boots and gets a role again, at
+    /// once or after it has removed its old rows.
     fn run_replacement(&mut self, host: usize, is_idle: bool) -> Result<(), String> {
         let role = self.remove_dead_host(host)?;
         self.run_for_days()?;
@@ -550,8 +560,8 @@ impl Stress {
         self.restore_role(host, role)
     }
 
-    /// Removes a host that is down from the layout. A spare host replaces it, if there is one. `None` if it has to
-    /// stay.
+    /// Removes a host that is down from the layout. A spare host replaces it, if there is one.
+    /// `None` if it has to stay.
     fn remove_dead_host(&mut self, host: usize) -> Result<Option<Role>, String> {
         let storage = self.members.len() - self.plan.gateways;
         let spare = (0..self.cluster.hosts.len()).find(|spare| !self.members.contains(spare));

@@ -1,5 +1,5 @@
-//! The disk with the block files: the core's in-memory disk, which loses unsynced data in a crash, with optional
-//! faults.
+//! The disk with the block files: the core's in-memory disk, which loses unsynced data in a crash,
+//! with optional faults.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,5 @@
-//! The faults of failing disks. They have a generator of their own, so a seed without them runs as it always has.
+//! The faults of failing disks. They have a generator of their own, so a seed without them runs as
+//! it always has.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! The disk under the metadata database and its journal. It has 512-byte sectors, and loses or tears writes that were not synced.
-//! Damage lies over the sound bytes, so that the checkers can still read those.
+//! The disk under the metadata database and its journal. It has 512-byte sectors, and loses or
+//! tears writes that were not synced. Damage lies over the sound bytes, so that the checkers can
+//! still read those.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +22,8 @@ const PAGE_SIZE: usize = 4096;
 
 const EIO: i32 = 5;
 
-/// Damage to a page of the database. It lasts until the page is written again, when a real disk takes a spare sector.
+/// Damage to a page of the database. It lasts until the page is written again, when a real disk
+/// takes a spare sector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PageDamage {
     Zeroed,
@@ -55,7 +57,8 @@ struct DiskState {
     epoch: u64,
     steps: u64,
     stop_at: Option<u64>,
-    /// There is no room for a further file. The database can grow into the space that a daemon keeps for it.
+    /// There is no room for a further file. The database can grow into the space that a daemon
+    /// keeps for it.
     is_full: bool,
     /// A planted fault: syncs do nothing.
     ignores_syncs: bool,
@@ -75,7 +78,8 @@ struct SimFile {
     current: Vec<u8>,
     /// The contents that are certain to survive a power failure.
     durable: Vec<u8>,
-    /// All writes to each sector since the last sync, oldest first. Any of them may have reached the disk.
+    /// All writes to each sector since the last sync, oldest first. Any of them may have reached
+    /// the disk.
     unsynced: BTreeMap<usize, Vec<Sector>>,
 }
 
@@ -90,7 +94,8 @@ impl SimFile {
         if left.len() != grown && seed.below(2) == 0 {
             left.resize(grown, 0);
         }
-        // From "nearly no writes survive" to "nearly all do". Both ends find bugs that the middle does not.
+        // From "nearly no writes survive" to "nearly all do". Both ends find bugs that the middle
+        // does not.
         let odds = [1, 4, 8, 12, 15];
         let odds = odds[usize::try_from(seed.below(5)).unwrap_or(0)];
         for (sector, versions) in std::mem::take(&mut self.unsynced) {
@@ -184,7 +189,8 @@ impl DiskImage {
         self.lock().steps
     }
 
-    /// From this step on, operations do nothing until the next crash: the power fails in the middle of an operation.
+    /// From this step on, operations do nothing until the next crash: the power fails in the middle
+    /// of an operation.
     pub fn stop_at(&self, step: u64) {
         self.lock().stop_at = Some(step);
     }
@@ -238,7 +244,8 @@ impl DiskImage {
         self.lock().reads.replace(Vec::new()).unwrap_or_default()
     }
 
-    /// Renames the database of another disk over this one's, which lies on other sectors. The journal stays.
+    /// Renames the database of another disk over this one's, which lies on other sectors. The
+    /// journal stays.
     ///
     /// # Errors
     /// The disk has failed.

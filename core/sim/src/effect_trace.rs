@@ -162,7 +162,8 @@ fn format_short_hash(hash: &blake3::Hash) -> String {
     hex::encode(&hash.as_bytes()[..4])
 }
 
-/// As [`digest_debug`], without formatting every byte first, because rows are most of a run's output.
+/// As [`digest_debug`], without formatting every byte first, because rows are most of a run's
+/// output.
 fn digest_rows<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> String {
     format_short_hash(&build_row_hasher(rows).finalize())
 }

@@ -1,5 +1,6 @@
-//! Faults to plant, as a test of the checkers. Each breaks a guarantee that the rest of the store relies on. They are
-//! in the host, which performs the effects, or in its disks; the core itself is never changed.
+//! Faults to plant, as a test of the checkers. Each breaks a guarantee that the rest of the store
+//! relies on. They are in the host, which performs the effects, or in its disks; the core itself is
+//! never changed.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PlantedFault {
@@ -21,8 +22,8 @@ pub enum PlantedFault {
     EarlyBlockAck,
     /// The rows of a block are committed before its file is written.
     RowsBeforeFile,
-    /// Blocks are not pinned between the write of their file and of their rows, and the reaper does not check the count
-    /// again.
+    /// Blocks are not pinned between the write of their file and of their rows, and the reaper does
+    /// not check the count again.
     NoBlockPin,
     /// Unreferenced blocks are reaped at once.
     NoBlockDelay,
@@ -87,8 +88,8 @@ pub enum PlantedFault {
     ReplacedRowRead,
     /// A read writes old rows back although their tombstones have been collected meanwhile.
     RevivedRows,
-    /// At the start, files of blocks that the database does not count are unlinked, even if the database is the wrong
-    /// one.
+    /// At the start, files of blocks that the database does not count are unlinked, even if the
+    /// database is the wrong one.
     BlindOrphanGc,
     /// The searches `versions`, `uploads`, `block-refs` and `orphans` call everything unclaimed.
     BlindSearches,
@@ -164,7 +165,8 @@ pub enum PlantedFault {
     StaleSnapshot,
     /// An object that an undo brings back replaces the concurrent writes of clients.
     LateUndo,
-    /// A snapshot shows the present settings of a bucket, so an undo takes new readers for former ones.
+    /// A snapshot shows the present settings of a bucket, so an undo takes new readers for former
+    /// ones.
     ForgedAudience,
     /// The trash answers with the first version of each key, which may have arrived last.
     StaleTrash,
@@ -182,9 +184,11 @@ pub enum PlantedFault {
     ShortSightedTrash,
     /// An undo leaves overwritten objects as they are, although it was told to overwrite them.
     IgnoredOverwrite,
-    /// The trash forgets replaced tombstones, so a repeated DELETE moves a deletion out of the accident.
+    /// The trash forgets replaced tombstones, so a repeated DELETE moves a deletion out of the
+    /// accident.
     RedatedDeletion,
-    /// An eviction from the trash also costs the snapshots their rows, so a flood prevents a reversal.
+    /// An eviction from the trash also costs the snapshots their rows, so a flood prevents a
+    /// reversal.
     FloodedSnapshot,
     /// The trash keeps most of its rows on a full metadata disk.
     StubbornTrash,

@@ -260,8 +260,8 @@ pub(crate) fn corrupt_outcome(fault: PlantedFault, method: Method, completion: &
     }
 }
 
-/// The forged reply of a peer to a read of the named task, if the fault requires one. The last argument performs the
-/// read on this node's own rows.
+/// The forged reply of a peer to a read of the named task, if the fault requires one. The last
+/// argument performs the read on this node's own rows.
 pub fn forge_peer_reply(
     fault: PlantedFault,
     task: &str,
@@ -309,7 +309,8 @@ fn unfreeze_keys(op: &mut Op) {
     *value = table::encode(&row);
 }
 
-/// Disables these guards. They are replaced instead of removed, because a refused guard is identified by its index.
+/// Disables these guards. They are replaced instead of removed, because a refused guard is
+/// identified by its index.
 fn disable_guards(batch: &mut Batch, is_target: impl Fn(&Guard) -> bool) {
     const ALWAYS_TRUE: Guard = Guard::Before { deadline: Timestamp(u64::MAX) };
     for guard in batch.guards.iter_mut().filter(|guard| is_target(guard)) {

@@ -1,7 +1,8 @@
 //! Checks that a node of the previous release receives and stores only encodings of its own level.
 //!
-//! Such a node is today's code with a lower level, and would understand everything. So a serializer walks through each
-//! message and row, and looks up the level of each table, field and variant that is encoded.
+//! Such a node is today's code with a lower level, and would understand everything. So a serializer
+//! walks through each message and row, and looks up the level of each table, field and variant that
+//! is encoded.
 
 use std::{fmt, sync::LazyLock};
 

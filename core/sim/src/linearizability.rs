@@ -1,11 +1,12 @@
-//! A checker for linearizability: whether there is an order of all operations in which every answer is right, and which
-//! agrees with time (Wing and Gong, 1993). An operation that ended before another one began precedes it, and each takes
-//! effect once.
+//! A checker for linearizability: whether there is an order of all operations in which every answer
+//! is right, and which agrees with time (Wing and Gong, 1993). An operation that ended before
+//! another one began precedes it, and each takes effect once.
 //!
-//! The search follows the history in time and orders an operation only when it must: when it ends (Lowe, 2017). It only
-//! keeps the possible states at that moment, each with the operations in flight that have already taken effect. So the
-//! cost depends on the overlap of operations, not on the length of the history: without operations in flight, only
-//! states are left. A write that no client can have seen is not ordered at all.
+//! The search follows the history in time and orders an operation only when it must: when it ends
+//! (Lowe, 2017). It only keeps the possible states at that moment, each with the operations in
+//! flight that have already taken effect. So the cost depends on the overlap of operations, not on
+//! the length of the history: without operations in flight, only states are left. A write that no
+//! client can have seen is not ordered at all.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +21,8 @@ pub struct Operation<S> {
     pub began: Tick,
     /// The last moment at which it can have taken effect, if any.
     pub ended: Option<Tick>,
-    /// Whether it was acknowledged, and so has taken effect. Otherwise it may have done so at any time from its start
-    /// to its end, or not at all.
+    /// Whether it was acknowledged, and so has taken effect. Otherwise it may have done so at any
+    /// time from its start to its end, or not at all.
     pub acknowledged: bool,
 }
 
@@ -40,7 +41,8 @@ pub trait Model {
     /// Whether no client can tell, after `later`, if `earlier` took effect just before it.
     fn hides(later: &Self::Step, earlier: &Self::Step) -> bool;
 
-    /// Whether the answer of a read, or the success of a conditional write, may depend on this write.
+    /// Whether the answer of a read, or the success of a conditional write, may depend on this
+    /// write.
     fn depends_on(read: &Self::Step, write: &Self::Step) -> bool;
 }
 
@@ -49,7 +51,8 @@ pub trait Model {
 struct Candidate<S> {
     /// The operations in flight that have taken effect, if a client has seen that.
     done: Vec<usize>,
-    /// Acknowledged writes in flight that may have taken effect just before another write, which hid them.
+    /// Acknowledged writes in flight that may have taken effect just before another write, which
+    /// hid them.
     hidden: Vec<usize>,
     state: S,
 }
@@ -153,8 +156,8 @@ impl<M: Model> OrderSearch<'_, M> {
         best.into_iter().collect()
     }
 
-    /// Whether `one` covers all possible successors of `other`: more reads have their answers, and more writes can
-    /// still take effect, or need not.
+    /// Whether `one` covers all possible successors of `other`: more reads have their answers, and
+    /// more writes can still take effect, or need not.
     fn dominates(&self, one: &Candidate<M::State>, other: &Candidate<M::State>) -> bool {
         let reads = |at: &usize| M::is_read(&self.operations[*at].step);
         let is_free = |at: &usize| {
@@ -166,8 +169,8 @@ impl<M: Model> OrderSearch<'_, M> {
             && other.hidden.iter().all(is_free)
     }
 
-    /// Lets operations in flight take effect, in every distinguishable order, until `goal` has. `last` took effect just
-    /// before, and no client has seen it yet.
+    /// Lets operations in flight take effect, in every distinguishable order, until `goal` has.
+    /// `last` took effect just before, and no client has seen it yet.
     fn explore_orders(
         &self,
         goal: usize,
@@ -226,8 +229,8 @@ impl<M: Model> OrderSearch<'_, M> {
         Some(next)
     }
 
-    /// Whether a write must take effect before its end. It must if an operation in flight may depend on it, and no
-    /// other write of the same kind with less time left can replace it.
+    /// Whether a write must take effect before its end. It must if an operation in flight may
+    /// depend on it, and no other write of the same kind with less time left can replace it.
     fn is_needed(&self, at: usize, goal: usize, done: &[usize]) -> bool {
         let this = &self.operations[at];
         let end = |at: usize| (self.operations[at].ended.unwrap_or(Tick::MAX), at);
@@ -251,7 +254,8 @@ impl<M: Model> OrderSearch<'_, M> {
         !M::is_read(&this.step) && open().any(depends) && !open().any(replaces)
     }
 
-    /// Lets reads take effect that match this state. Doing so as early as possible excludes nothing.
+    /// Lets reads take effect that match this state. Doing so as early as possible excludes
+    /// nothing.
     fn apply_reads(&self, mut now: Candidate<M::State>) -> Candidate<M::State> {
         for at in &self.in_flight {
             let operation = &self.operations[*at];

@@ -23,7 +23,8 @@ use mews_sim::{
 };
 use serde_json::json;
 
-/// The deterministic simulator of Mews: whole clusters, their disks, the network and the clients, from one seed.
+/// The deterministic simulator of Mews: whole clusters, their disks, the network and the clients,
+/// from one seed.
 #[derive(FromArgs)]
 struct Arguments {
     #[argh(subcommand)]
@@ -103,7 +104,8 @@ struct ScaleCommand {
     objects: u64,
 }
 
-/// Count the round trips of every request, and print them as Markdown; exit 0 if all are within their limits.
+/// Count the round trips of every request, and print them as Markdown; exit 0 if all are within
+/// their limits.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "round-trips", example = "mews-sim round-trips DeleteObjects")]
 struct RoundTripsCommand {
@@ -176,7 +178,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// redb panics on each damaged page, and the store catches that. A panic that is not caught still fails the run.
+/// redb panics on each damaged page, and the store catches that. A panic that is not caught still
+/// fails the run.
 fn hide_panics_of_redb() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

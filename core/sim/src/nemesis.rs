@@ -205,8 +205,8 @@ impl Stress {
         self.plan.replication > 1 && !std::mem::replace(&mut self.has_lost_copy, true)
     }
 
-    /// Damages a block's file on one host, but never the only one: its write was not acknowledged, and no replica could
-    /// replace it.
+    /// Damages a block's file on one host, but never the only one: its write was not acknowledged,
+    /// and no replica could replace it.
     fn corrupt_block_file(&mut self) {
         let host = self.random_host();
         let disk = self.cluster.hosts[host].disk();
@@ -298,8 +298,8 @@ impl Stress {
         }
     }
 
-    /// Applies a layout with these changed roles. Returns its version. It may only overlap with another change if
-    /// requested.
+    /// Applies a layout with these changed roles. Returns its version. It may only overlap with
+    /// another change if requested.
     pub(crate) fn apply_roles(
         &mut self,
         at: usize,

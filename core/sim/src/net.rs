@@ -1,8 +1,9 @@
 //! The network between hosts: connections, message delays and partitions.
 //!
-//! It models TCP with the wire's session on top. Messages arrive complete and once, and requests of one connection may
-//! overtake each other. A lost message eventually breaks its connection. With [`NetConditions::uplink_rate`], the real wire protocol
-//! runs over lines with a rate and a queue instead.
+//! It models TCP with the wire's session on top. Messages arrive complete and once, and requests of
+//! one connection may overtake each other. A lost message eventually breaks its connection. With
+//! [`NetConditions::uplink_rate`], the real wire protocol runs over lines with a rate and a queue
+//! instead.
 
 mod addresses;
 mod calls;
@@ -90,8 +91,8 @@ pub struct OutgoingCall {
 
 /// A scheduled event in the network.
 pub enum NetEvent {
-    /// A connection attempt arrives. The number identifies the process that made it: the count of processes that had
-    /// ended on its host.
+    /// A connection attempt arrives. The number identifies the process that made it: the count of
+    /// processes that had ended on its host.
     DialArrives(DialAttempt, u64),
     /// A relay stops waiting for the second leg.
     RelayTimeout(Ticket),
@@ -212,8 +213,9 @@ pub struct Net {
     ips: BTreeMap<usize, IpAddr>,
     /// Whether no name resolves.
     pub do_names_fail: bool,
-    /// The number of processes that have ended on each host. A connection attempt ends with its process. The next
-    /// process uses the same ids again, so a late answer would be taken for another connection.
+    /// The number of processes that have ended on each host. A connection attempt ends with its
+    /// process. The next process uses the same ids again, so a late answer would be taken for
+    /// another connection.
     crash_counts: Vec<u64>,
     /// The connection attempts that their nodes have not given up.
     dials: BTreeSet<(usize, LinkId)>,

@@ -1,5 +1,5 @@
-//! Finds the pages of redb on which each row depends, by watching redb read a sound copy of the file. So the checker
-//! knows exactly which rows a bad page takes, without the code of the salvage.
+//! Finds the pages of redb on which each row depends, by watching redb read a sound copy of the
+//! file. So the checker knows exactly which rows a bad page takes, without the code of the salvage.
 
 use mews_core::store::Table;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};

@@ -1,5 +1,6 @@
-//! Races between requests: a block without references is reaped while a client writes it again, in every order; an
-//! upload is aborted after its completion; and conditional writes lose against each other.
+//! Races between requests: a block without references is reaped while a client writes it again, in
+//! every order; an upload is aborted after its completion; and conditional writes lose against each
+//! other.
 
 use crate::{
     client::{ClientRequest, TestContent, xml_texts},
@@ -12,7 +13,8 @@ const ONE_BLOCK: TestContent = TestContent { number: 2, len: 3000 };
 
 const RIVAL_COUNT: u64 = 4;
 
-/// How many events before the file is unlinked the earliest second write begins. Longer than a write takes.
+/// How many events before the file is unlinked the earliest second write begins. Longer than a
+/// write takes.
 const RACE_WINDOW_EVENTS: u64 = 60;
 
 fn call_for_body(sim: &mut SingleNodeSim, ask: &ClientRequest) -> Result<Vec<u8>, String> {
@@ -22,7 +24,8 @@ fn call_for_body(sim: &mut SingleNodeSim, ask: &ClientRequest) -> Result<Vec<u8>
     }
 }
 
-/// A completed upload cannot be aborted. The guard of the batch refuses it, and the object keeps its data.
+/// A completed upload cannot be aborted. The guard of the batch refuses it, and the object keeps
+/// its data.
 ///
 /// # Errors
 /// The first error found.
@@ -45,7 +48,8 @@ pub fn abort_after_completion(seed: u64, options: &HostOptions) -> Result<(), St
     sim.check_consistency().into_iter().next().map_or(Ok(()), Err)
 }
 
-/// Several clients create each key at once. After the deletion of the winners, no file is left, not even in quarantine.
+/// Several clients create each key at once. After the deletion of the winners, no file is left, not
+/// even in quarantine.
 ///
 /// # Errors
 /// The first error found.

@@ -1,5 +1,6 @@
-//! A layout change in a full cluster: it must move as much data over the network as the plan had announced, and no
-//! more. Blocks of a few bytes stand for blocks of a MiB, because the comparison counts blocks.
+//! A layout change in a full cluster: it must move as much data over the network as the plan had
+//! announced, and no more. Blocks of a few bytes stand for blocks of a MiB, because the comparison
+//! counts blocks.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -91,8 +92,8 @@ fn add_spare_host(stress: &mut Stress) -> Result<LayoutPlan, String> {
     })
 }
 
-/// Compares the moved data with the plan. A job that is aborted for the next step of the change requests its few blocks
-/// in flight again.
+/// Compares the moved data with the plan. A job that is aborted for the next step of the change
+/// requests its few blocks in flight again.
 fn check_moved_bytes(
     stress: &Stress,
     plan: &LayoutPlan,

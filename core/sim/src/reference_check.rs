@@ -1,5 +1,5 @@
-//! Checks that each block of a readable object has a live reference. Without one, the object still reads, but no node keeps,
-//! fetches or misses its block.
+//! Checks that each block of a readable object has a live reference. Without one, the object still
+//! reads, but no node keeps, fetches or misses its block.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +48,8 @@ impl MissingReference {
         (self.block, self.data) == (other.block, other.data)
     }
 
-    /// Without a file, the object is no longer readable, and so the check of the references would skip it.
+    /// Without a file, the object is no longer readable, and so the check of the references would
+    /// skip it.
     pub(crate) fn check_file_is_kept(&self, cluster: &Cluster) -> Result<(), String> {
         if list_files(cluster, &self.side).contains(&self.block) {
             return Ok(());
@@ -97,8 +98,8 @@ pub(crate) fn has_listed_tombstone(cluster: &Cluster) -> Result<bool, String> {
     Ok(false)
 }
 
-/// Groups the numbers of the hosts whose layouts share a node. Sides without a common node exchange no rows, so a
-/// deletion on one side says nothing about an object on the other.
+/// Groups the numbers of the hosts whose layouts share a node. Sides without a common node exchange
+/// no rows, so a deletion on one side says nothing about an object on the other.
 fn list_sides(cluster: &Cluster) -> BTreeSet<Vec<usize>> {
     let views = cluster.hosts.iter().filter_map(|host| Some((host.number, host.view()?)));
     let layouts: Vec<_> = views.map(|(host, view)| (host, view.ring.members().to_vec())).collect();

@@ -1,6 +1,7 @@
 //! The simulator's own randomness. The generator must be fast, because every event uses it.
 
-/// SplitMix64 (Steele, Lea and Flood, 2014). The core gets its randomness from [`Seed`](mews_core::seed::Seed) instead.
+/// SplitMix64 (Steele, Lea and Flood, 2014). The core gets its randomness from
+/// [`Seed`](mews_core::seed::Seed) instead.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 

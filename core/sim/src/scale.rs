@@ -1,7 +1,7 @@
 //! The cost of a large cluster: messages, bytes and memory per node, without faults.
 //!
-//! The nodes have equal capacities and the default configuration. They are in five zones, with a round trip of 100 ms
-//! between any two. One bucket has all objects, in three copies.
+//! The nodes have equal capacities and the default configuration. They are in five zones, with a
+//! round trip of 100 ms between any two. One bucket has all objects, in three copies.
 
 use std::time::Duration;
 
@@ -26,13 +26,15 @@ const ZONES: usize = 5;
 /// The size of each object, in bytes. With so few, the traffic is that of the protocol.
 const OBJECT_SIZE: usize = 16;
 
-/// Requests in flight. With so many, background jobs cause a negligible part of the traffic meanwhile.
+/// Requests in flight. With so many, background jobs cause a negligible part of the traffic
+/// meanwhile.
 const CLIENTS: u64 = 1024;
 
 /// The number of keys in a page of a listing.
 const PAGE_KEYS: u64 = 1000;
 
-/// How long an idle cluster is observed: the interval of anti-entropy, so that each node runs it about once.
+/// How long an idle cluster is observed: the interval of anti-entropy, so that each node runs it
+/// about once.
 const IDLE_PERIOD: Duration = Duration::from_mins(10);
 
 /// Messages between nodes, with their bytes. A request and its answer are two messages.

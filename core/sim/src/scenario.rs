@@ -1,10 +1,11 @@
 //! Scenario files: the setup of a run, and the seeds that once found a bug.
 //!
-//! They contain lines of `name = value`; `#` begins a comment. A file with the line `cluster = yes` describes a
-//! cluster, and the seed chooses all values that it does not set. Other files describe a single machine, with the
-//! defaults of [`SingleNodeScenario::default`].
+//! They contain lines of `name = value`; `#` begins a comment. A file with the line `cluster = yes`
+//! describes a cluster, and the seed chooses all values that it does not set. Other files describe
+//! a single machine, with the defaults of [`SingleNodeScenario::default`].
 //!
-//! The line `any_seed = yes` changes no run. It says that each seed must pass, so `.ci/seeds` tries fresh ones.
+//! The line `any_seed = yes` changes no run. It says that each seed must pass, so `.ci/seeds` tries
+//! fresh ones.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Runs that force the coincidence which a fault needs to show: they hold back effects of a node until the other events
-//! have happened.
+//! Runs that force the coincidence which a fault needs to show: they hold back effects of a node
+//! until the other events have happened.
 
 pub(crate) mod addresses;
 pub(crate) mod alerts;
@@ -162,15 +162,16 @@ fn fetch_blocks_slowly(stress: &mut Stress) -> Result<(), String> {
     stress.cluster.hosts[1].hold_effects(Some(is_block_fetch));
     replace_host(stress, 0, 1)?;
     stress.members = vec![1];
-    // Long enough for the former holder to check several times whether it may drop the data, and to reap it.
+    // Long enough for the former holder to check several times whether it may drop the data, and to
+    // reap it.
     let now = stress.cluster.world.now;
     stress.run_until(now.after(Duration::from_mins(10)))?;
     release_effects(stress);
     stress.read_all()
 }
 
-/// A write quorum is partitioned from the others and acknowledges a write. The others permanently continue without it.
-/// Then the quorum is connected again, and the operator makes it yield.
+/// A write quorum is partitioned from the others and acknowledges a write. The others permanently
+/// continue without it. Then the quorum is connected again, and the operator makes it yield.
 pub(crate) const REMOVED_QUORUM_RETURNS: Script =
     Script { lines: THREE_HOSTS, run: reconnect_removed_quorum };
 
@@ -196,8 +197,8 @@ fn reconnect_removed_quorum(stress: &mut Stress) -> Result<(), String> {
     stress.read_all()
 }
 
-/// An object is copied while only one host has files of its blocks. That host loses them after the copy is
-/// acknowledged.
+/// An object is copied while only one host has files of its blocks. That host loses them after the
+/// copy is acknowledged.
 pub(crate) const COPY_WITH_ONE_REPLICA: Script = Script {
     lines: &[
         ("replication", "2"),
@@ -227,8 +228,8 @@ fn replace_data_disk(stress: &mut Stress, host: usize) -> Result<(), String> {
     stress.wait_until("a host is not there again", SCRIPT_TIMEOUT, MILLISECOND, Stress::check_mesh)
 }
 
-/// A read finds an old row that one replica lacks. Before the read writes it back, the object is deleted, and the
-/// tombstone collected.
+/// A read finds an old row that one replica lacks. Before the read writes it back, the object is
+/// deleted, and the tombstone collected.
 pub(crate) const LATE_READ_REPAIR: Script =
     Script { lines: SHORT_TOMBSTONE_LIFE, run: repair_after_tombstone_gc };
 

@@ -1,5 +1,6 @@
-//! A run of a whole cluster. First, clients work while faults happen (safety). Then all faults are healed, and the
-//! cluster has to converge within a bound (liveness). Finally, all data is checked for consistency.
+//! A run of a whole cluster. First, clients work while faults happen (safety). Then all faults are
+//! healed, and the cluster has to converge within a bound (liveness). Finally, all data is checked
+//! for consistency.
 
 mod abandoned_uploads;
 pub(crate) mod aimed;
@@ -44,25 +45,25 @@ use crate::{
     workload::RunReport,
 };
 
-/// The maximum time until a healed cluster must have converged: two rounds of anti-entropy, which runs every ten
-/// minutes, their remaining work, and the time for which its results are remembered.
+/// The maximum time until a healed cluster must have converged: two rounds of anti-entropy, which
+/// runs every ten minutes, their remaining work, and the time for which its results are remembered.
 const CONVERGE_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// After this time, all replicas have been synchronised at least once.
 pub(crate) const SYNC_TIME: Duration = Duration::from_mins(15);
 
-/// After this time, a cluster without a fault serves everything again. A hanging connection times out after 15 s of
-/// silence and is dialled again within a second. After a long outage, the last failing attempt takes at most 10 s, and
-/// the next one follows after at most 30 s, the longest wait. Requests on a hanging connection time out after another
-/// 10 s.
+/// After this time, a cluster without a fault serves everything again. A hanging connection times
+/// out after 15 s of silence and is dialled again within a second. After a long outage, the last
+/// failing attempt takes at most 10 s, and the next one follows after at most 30 s, the longest
+/// wait. Requests on a hanging connection time out after another 10 s.
 const RECOVERY_TIME: Duration = Duration::from_mins(1);
 
-/// How long all hosts are off in the end. After that, monthly jobs are due, and all remains of crashes are old enough
-/// to be cleaned up.
+/// How long all hosts are off in the end. After that, monthly jobs are due, and all remains of
+/// crashes are old enough to be cleaned up.
 pub(crate) const MONTH: Duration = Duration::from_hours(32 * 24);
 
-/// Idle machines run for this long, and are then suspended for the time below. Otherwise gossip and empty runs of jobs
-/// would be most of a run.
+/// Idle machines run for this long, and are then suspended for the time below. Otherwise gossip and
+/// empty runs of jobs would be most of a run.
 const AWAKE_TIME: Duration = Duration::from_secs(2);
 const SUSPEND_TIME: Duration = Duration::from_secs(18);
 
@@ -153,7 +154,8 @@ impl Stress {
         let block = plan.workload.block_size;
         let mut bucket_clients = BucketClients::new(Rng::new(seed ^ 0x666f_756e), 3 * block);
         bucket_clients.has_stale_reads = plan.is_degraded();
-        // A read asks half of an even number of copies. The other half may lack what these agree on.
+        // A read asks half of an even number of copies. The other half may lack what these agree
+        // on.
         clients.timeline.reads_may_flicker = plan.replication.is_multiple_of(2);
         clients.timeline.degraded = plan.is_degraded();
         let mut zones = plan.zones.clone();
@@ -199,7 +201,8 @@ impl Stress {
         if self.disks.may_have_postponed_work() {
             self.converge_within_days()?;
         } else if let Err(error) = self.converge() {
-            // After a long outage, a removed host may begin its hand-over only now, and ask about old rows.
+            // After a long outage, a removed host may begin its hand-over only now, and ask about
+            // old rows.
             let has_wiped = self.wipe_unconfirmed_hosts(Duration::ZERO)?;
             // Such a host may also have got its role back while it held rows.
             let has_discarded = self.discard_held_rows();
@@ -253,8 +256,9 @@ impl Stress {
         Ok(())
     }
 
-    /// Suspends the machines for a while if all are idle. Only in runs with disasters, failing disks or an operator, which
-    /// wait for hours: faults that other runs find need the timing of running machines.
+    /// Suspends the machines for a while if all are idle. Only in runs with disasters, failing
+    /// disks or an operator, which wait for hours: faults that other runs find need the timing of
+    /// running machines.
     fn suspend_if_idle(&mut self, until: Instant) {
         let now = self.cluster.world.now;
         let waits_for_remedies = !self.plan.disk_faults.is_empty() && self.faults_stopped;
@@ -304,7 +308,8 @@ impl Stress {
         self.serve_all()
     }
 
-    /// Starts a host. If a planned fault of its disk prevents that, tries again: during an outage, later.
+    /// Starts a host. If a planned fault of its disk prevents that, tries again: during an outage,
+    /// later.
     pub(crate) fn boot(&mut self, host: usize) -> Result<(), String> {
         self.try_boot(host).map_err(|error| format!("host {host} does not start again: {error}"))
     }

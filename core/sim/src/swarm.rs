@@ -1,5 +1,6 @@
-//! The random setup of a run of a cluster. Each seed chooses a subset of features and faults, and their frequency. Runs
-//! that lack most faults find bugs that runs with all of them hide (Groce et al., Swarm Testing, 2012).
+//! The random setup of a run of a cluster. Each seed chooses a subset of features and faults, and
+//! their frequency. Runs that lack most faults find bugs that runs with all of them hide (Groce et
+//! al., Swarm Testing, 2012).
 
 mod bad_day;
 mod independent;
@@ -67,20 +68,25 @@ pub struct RunPlan {
     pub downtime_max: Duration,
     /// The maximum number of hosts that are down or partitioned at a time.
     pub down_hosts_max: usize,
-    /// If not zero, the run is of another kind, without clients and faults: it writes this many blocks into each
-    /// partition, and applies a layout that moves some of them. See `rebalance::run`.
+    /// If not zero, the run is of another kind, without clients and faults: it writes this many
+    /// blocks into each partition, and applies a layout that moves some of them. See
+    /// `rebalance::run`.
     pub fill_blocks: usize,
-    /// Whether the run ends with a month of downtime and a full check. These cost as much as some hundred requests.
+    /// Whether the run ends with a month of downtime and a full check. These cost as much as some
+    /// hundred requests.
     pub ends_with_downtime: bool,
-    /// Whether the operator runs the repairs that free unclaimed data. The checks against leaks need them.
+    /// Whether the operator runs the repairs that free unclaimed data. The checks against leaks
+    /// need them.
     pub frees_unclaimed: bool,
     /// Whether the bucket encrypts its objects with the cluster's key.
     pub encrypts: bool,
     /// Whether idle machines are suspended for minutes at a time during a long wait.
     pub sleeps_long: bool,
-    /// If not empty, an [operator](crate::operator) makes these moves, in place of the clients and faults.
+    /// If not empty, an [operator](crate::operator) makes these moves, in place of the clients and
+    /// faults.
     pub moves: Vec<Move>,
-    /// If set, a [careful operator](crate::operator::careful) has this day, in place of the clients and faults.
+    /// If set, a [careful operator](crate::operator::careful) has this day, in place of the clients
+    /// and faults.
     pub bad_day: Option<BadDay>,
     /// Whether the careful operator sometimes waits for a week before acting.
     pub waits_a_week: bool,
@@ -162,8 +168,8 @@ impl Disruption {
 /// See [`Workload::duplicate_every`].
 const DUPLICATE_EVERY: u64 = 4;
 
-// The remainders below exclude the seeds that scenarios had recorded before each feature existed, so that those seeds
-// still reproduce their bugs.
+// The remainders below exclude the seeds that scenarios had recorded before each feature existed,
+// so that those seeds still reproduce their bugs.
 
 /// Whether a seed restores databases.
 fn restores_backups(seed: u64) -> bool {
@@ -245,7 +251,8 @@ pub(crate) fn has_partial_reads(seed: u64) -> bool {
     seed > 40 && seed % 37 < 4
 }
 
-/// The disasters of a seed: none for three of four seeds, one or two for the others. One at a start may follow.
+/// The disasters of a seed: none for three of four seeds, one or two for the others. One at a start
+/// may follow.
 fn choose_disasters(seed: u64) -> Vec<Disaster> {
     let mut rng = Rng::new(seed ^ 0x6469_7361_7374);
     let count = if rng.one_in(4) { rng.range(1, 2) } else { 0 };
@@ -307,8 +314,8 @@ impl RunPlan {
         self.moves = Move::choose_moves(&mut rng);
     }
 
-    /// Lets disks fail, if the choice has any faults for this seed. They replace the other losses of data, with which they
-    /// could destroy a last copy.
+    /// Lets disks fail, if the choice has any faults for this seed. They replace the other losses
+    /// of data, with which they could destroy a last copy.
     pub fn enable_disk_faults(&mut self, seed: u64, choice: &DiskFaultChoice) {
         self.disk_faults = choice.list_faults(seed);
         if self.disk_faults.is_empty() {
@@ -320,7 +327,8 @@ impl RunPlan {
         self.disasters.clear();
         self.options.has_failing_disks = true;
         self.options.data_dirs = Some(1 + rng.index(2));
-        // redb is slow, so there are fewer requests. They last for minutes, because remedies take that long.
+        // redb is slow, so there are fewer requests. They last for minutes, because remedies take
+        // that long.
         self.ops /= 2;
         self.pause_max = self.pause_max.max(Duration::from_millis(rng.pick(&[200, 2_000, 5_000])));
         self.fault_every = self.fault_every.max(self.pause_max * 2);
@@ -369,14 +377,16 @@ impl RunPlan {
         self.enable_resharding(seed);
     }
 
-    /// Starts all hosts with the previous release, and upgrades them while clients and faults go on.
+    /// Starts all hosts with the previous release, and upgrades them while clients and faults go
+    /// on.
     pub fn enable_upgrade(&mut self) {
         self.options.level = Level::OLDEST_PEER;
         // About every third fault, so that most runs upgrade their last host before the faults end.
         self.faults.extend(vec![Disruption::Upgrade; 1 + self.faults.len() / 2]);
     }
 
-    /// Lets every bucket with an object move to more shards, a few keys at a time, while clients and faults go on.
+    /// Lets every bucket with an object move to more shards, a few keys at a time, while clients
+    /// and faults go on.
     pub fn enable_resharding(&mut self, seed: u64) {
         let mut rng = Rng::new(seed ^ 0x7368_6172_6473);
         let config = &mut self.options.config;
@@ -490,8 +500,8 @@ impl RunPlan {
         self.options.config.consistency != Consistency::Consistent
     }
 
-    /// Whether the bucket reports its events. Not where nodes lose their rows faster than events are delivered: no other
-    /// node replaces an event.
+    /// Whether the bucket reports its events. Not where nodes lose their rows faster than events
+    /// are delivered: no other node replaces an event.
     pub fn emits_events(&self) -> bool {
         let loses =
             |fault: &Disruption| matches!(fault, Disruption::Wipe | Disruption::RestoreBackup);
@@ -537,8 +547,8 @@ fn random_config(rng: &mut Rng) -> Config {
         compression: rng.pick(&[None, None, Some(1)]),
         // Longer than a slow client takes for an object.
         block_delay: Duration::from_secs(rng.pick(&[30, 60])),
-        // A write may be a minute old when it arrives, and the clocks at both ends may be a minute off. Tombstones must
-        // outlive that, as they do with their usual life of a day.
+        // A write may be a minute old when it arrives, and the clocks at both ends may be a minute
+        // off. Tombstones must outlive that, as they do with their usual life of a day.
         tombstone_delay: Duration::from_secs(rng.pick(&[300, 600])),
         // Clients go on with their uploads after disasters that take weeks.
         upload_idle_max: None,

@@ -1,7 +1,8 @@
 //! The tags of each key: a register, which [`linearizability`] checks apart from the objects.
 //!
-//! Requests set one tag, with a number of their own as its value. A copy of an object onto itself keeps the tags, so it is no
-//! change here. Neither is a deletion, because an object that does not exist has no tags to read.
+//! Requests set one tag, with a number of their own as its value. A copy of an object onto itself
+//! keeps the tags, so it is no change here. Neither is a deletion, because an object that does not
+//! exist has no tags to read.
 
 use std::collections::BTreeMap;
 
@@ -85,8 +86,8 @@ impl TagTimeline {
         operations.push(Operation { step, began, ended: None, acknowledged: false });
     }
 
-    /// Records the answer to a request: whether it was done, or has changed nothing. `is_lasting` is false if it may have
-    /// changed an outdated version.
+    /// Records the answer to a request: whether it was done, or has changed nothing. `is_lasting`
+    /// is false if it may have changed an outdated version.
     pub fn record_response(&mut self, request: u64, done: bool, is_lasting: bool, now: Tick) {
         let Some((key, at)) = self.pending.remove(&request) else { return };
         let operation = &mut self.keys.get_mut(&key).expect("it has begun")[at];
@@ -105,7 +106,8 @@ impl TagTimeline {
         self.keys.entry(key.to_owned()).or_default().push(operation);
     }
 
-    /// Records that all processes have ended: see [`KeyTimeline::record_crash`](crate::timeline::KeyTimeline::record_crash).
+    /// Records that all processes have ended: see
+    /// [`KeyTimeline::record_crash`](crate::timeline::KeyTimeline::record_crash).
     pub fn record_crash(&mut self, now: Tick) {
         for operation in self.keys.values_mut().flatten() {
             if operation.step != TagStep::Create {
@@ -138,8 +140,8 @@ mod tests {
 
     const PUT: TestContent = TestContent { number: 1, len: 5 };
 
-    /// Performs requests at times 0..10, 1..11 and so on if `concurrent`, else one after the other. Returns whether these tags
-    /// are possible afterwards.
+    /// Performs requests at times 0..10, 1..11 and so on if `concurrent`, else one after the other.
+    /// Returns whether these tags are possible afterwards.
     fn can_read(requests: &[ClientRequest], concurrent: bool, tags: &[TagValue]) -> bool {
         let mut timeline = TagTimeline::default();
         for (at, s3_op) in (0..).zip(requests) {

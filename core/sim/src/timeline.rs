@@ -1,7 +1,7 @@
 //! The operations on each key, and their possible answers: a model for [`linearizability`].
 //!
-//! Every object records which request uploaded its bytes, and which one wrote it last (see [`client`](crate::client)).
-//! So a read identifies the write that it has seen.
+//! Every object records which request uploaded its bytes, and which one wrote it last (see
+//! [`client`](crate::client)). So a read identifies the write that it has seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +61,8 @@ pub enum KeyStep {
 /// The contents of a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct ObjectState {
-    /// The request that uploaded the bytes, and their length; `None` after a copy that no client has read.
+    /// The request that uploaded the bytes, and their length; `None` after a copy that no client
+    /// has read.
     bytes: Option<(u64, usize)>,
     writer: u64,
 }
@@ -197,7 +198,8 @@ pub struct KeyTimeline {
     keys: BTreeMap<String, Vec<Operation<KeyStep>>>,
     pub tags: TagTimeline,
     now: Tick,
-    /// With an even number of copies, a read may show a write that is not acknowledged, and the next read may miss it.
+    /// With an even number of copies, a read may show a write that is not acknowledged, and the
+    /// next read may miss it.
     pub reads_may_flicker: bool,
     /// Reads may miss writes, because the mode is `degraded`.
     pub degraded: bool,
@@ -269,14 +271,15 @@ impl KeyTimeline {
     /// Records a read of tags from `began` until now.
     pub fn record_tag_read(&mut self, key: &str, began: Tick, tag: TagValue) {
         let now = self.tick();
-        // Before the replicas have converged, such reads may show a change that the next one misses.
+        // Before the replicas have converged, such reads may show a change that the next one
+        // misses.
         if !self.degraded && !self.reads_may_flicker {
             self.tags.record_read(key, began, tag, now);
         }
     }
 
-    /// Records that all processes have ended, or that no operations are left in flight. Writes that have not taken
-    /// effect by now never will.
+    /// Records that all processes have ended, or that no operations are left in flight. Writes that
+    /// have not taken effect by now never will.
     pub fn record_crash(&mut self) {
         let now = self.tick();
         for operation in self.keys.values_mut().flatten() {
@@ -288,7 +291,8 @@ impl KeyTimeline {
         self.tags.record_crash(now);
     }
 
-    /// Records that all replicas are equal. Like [`KeyTimeline::record_crash`], and from now on reads are stable.
+    /// Records that all replicas are equal. Like [`KeyTimeline::record_crash`], and from now on
+    /// reads are stable.
     pub fn mark_converged(&mut self) {
         self.record_crash();
         self.reads_may_flicker = false;
@@ -361,8 +365,8 @@ fn shows_concurrent_write(read: &Operation<KeyStep>, all: &[Operation<KeyStep>])
         .any(|state| KeyModel::apply(read, &state).is_some())
 }
 
-/// Adds a read of the source for each copy whose bytes a client has read: the source had them during the copy. Returns
-/// contradictions.
+/// Adds a read of the source for each copy whose bytes a client has read: the source had them
+/// during the copy. Returns contradictions.
 fn resolve_copies(
     keys: &mut BTreeMap<String, Vec<Operation<KeyStep>>>,
     stale: &BTreeSet<Tick>,
@@ -405,8 +409,8 @@ fn resolve_copies(
     errors
 }
 
-/// Gives the same value to all writes that were neither acknowledged nor read. They are interchangeable, so the search
-/// tries only one of them.
+/// Gives the same value to all writes that were neither acknowledged nor read. They are
+/// interchangeable, so the search tries only one of them.
 fn merge_unread_writes(keys: &mut BTreeMap<String, Vec<Operation<KeyStep>>>) {
     let mut seen = BTreeSet::new();
     for operation in keys.values().flatten() {
@@ -444,7 +448,8 @@ fn merge_unread_writes(keys: &mut BTreeMap<String, Vec<Operation<KeyStep>>>) {
     }
 }
 
-/// The operations that help to explain an impossible one: the concurrent ones, and the last ones before it.
+/// The operations that help to explain an impossible one: the concurrent ones, and the last ones
+/// before it.
 fn describe_context(all: &[Operation<KeyStep>], at: usize) -> Vec<String> {
     const EARLIER_MAX: usize = 8;
     let this = &all[at];

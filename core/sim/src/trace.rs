@@ -4,7 +4,8 @@ use std::fmt;
 
 use mews_core::time::Instant;
 
-/// The record of a run. Two runs with the same seed must have the same hash, or the simulator is not deterministic.
+/// The record of a run. Two runs with the same seed must have the same hash, or the simulator is
+/// not deterministic.
 #[derive(Debug)]
 pub struct Trace {
     hasher: blake3::Hasher,
@@ -31,8 +32,8 @@ impl Trace {
         }
     }
 
-    /// Adds a line that is identified by numbers. The hash covers these. The text is only created if it is kept,
-    /// because most lines are never read.
+    /// Adds a line that is identified by numbers. The hash covers these. The text is only created
+    /// if it is kept, because most lines are never read.
     pub fn record_lazily(
         &mut self,
         at: Instant,

@@ -16,7 +16,8 @@ use mews_core::{
 
 use crate::fault::PlantedFault;
 
-/// Changes an effect of the named task before the node `me` performs it. That node has these snapshots, oldest first.
+/// Changes an effect of the named task before the node `me` performs it. That node has these
+/// snapshots, oldest first.
 pub fn corrupt_effect(
     fault: PlantedFault,
     task: &str,
@@ -113,7 +114,8 @@ fn reads_only_buckets(read: &Read) -> bool {
     matches!(read, Read::Get(keys) if keys.iter().all(|(table, _)| *table == Table::Bucket))
 }
 
-/// Places an object row a second after its write, so that it replaces the concurrent writes of clients.
+/// Places an object row a second after its write, so that it replaces the concurrent writes of
+/// clients.
 fn postdate_object(op: &mut Op) {
     if let Op::Merge { table: Table::Object, key: row_key, value, .. } = op
         && !key::is_version(row_key)

@@ -57,8 +57,9 @@ impl VersionModel {
         self.0.insert(id, version);
     }
 
-    /// A request for a random version: mostly a read, sometimes the deletion of a version that is surely not the current
-    /// one. The [stacks](crate::stacks) cover the deletion of current versions.
+    /// A request for a random version: mostly a read, sometimes the deletion of a version that is
+    /// surely not the current one. The [stacks](crate::stacks) cover the deletion of current
+    /// versions.
     pub fn choose_request(
         &mut self,
         rng: &mut Rng,
@@ -91,7 +92,8 @@ impl VersionModel {
         Some(ClientRequest::DeleteVersion(key, id))
     }
 
-    /// Records an attempt to release a legal hold. After it, a deletion that seemed to have failed may succeed.
+    /// Records an attempt to release a legal hold. After it, a deletion that seemed to have failed
+    /// may succeed.
     pub fn begin_hold_release(&mut self, id: &str, now: Tick) {
         let Some(version) = self.0.get_mut(id) else { return };
         if version.is_held {
@@ -141,7 +143,8 @@ impl VersionModel {
         reads.chain([ClientRequest::ListVersions]).collect()
     }
 
-    /// Checks a read that started at `began`. The last argument is the request whose bytes it returned, if any.
+    /// Checks a read that started at `began`. The last argument is the request whose bytes it
+    /// returned, if any.
     pub fn check_read(&self, id: &str, began: Tick, origin: Option<u64>) -> Result<(), String> {
         let Some(version) = self.0.get(id) else { return Ok(()) };
         let expected = match version.existence {

@@ -1,5 +1,6 @@
-//! A run of a single machine: concurrent clients use a few keys, and the machine crashes now and then. Every answer is
-//! checked against the model. In the end, the data on the disks is checked for consistency.
+//! A run of a single machine: concurrent clients use a few keys, and the machine crashes now and
+//! then. Every answer is checked against the model. In the end, the data on the disks is checked
+//! for consistency.
 
 mod failing_disks;
 

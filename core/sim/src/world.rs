@@ -89,7 +89,8 @@ pub struct RunStats {
 }
 
 impl RunStats {
-    /// Whether a machine, a line, a disk or a clock has failed. A client that disconnects is no fault.
+    /// Whether a machine, a line, a disk or a clock has failed. A client that disconnects is no
+    /// fault.
     pub(crate) fn has_faults(&self) -> bool {
         let machines = self.kills + self.power_failures + self.wipes + self.restores + self.losses;
         let lines = self.resets + self.partitions + self.slowdowns;
@@ -154,10 +155,11 @@ pub struct World {
     pub(crate) removals: Vec<(usize, Removal)>,
     pub(crate) drop_check: DropCheck,
     pub(crate) last_copies: LastCopies,
-    /// Two partitioned sides acknowledge writes independently, so a quorum of one does not know what the other has
-    /// replaced.
+    /// Two partitioned sides acknowledge writes independently, so a quorum of one does not know
+    /// what the other has replaced.
     pub(crate) is_split_brain: bool,
-    /// Effects take no time, and each message takes exactly its latency. Time then counts round trips.
+    /// Effects take no time, and each message takes exactly its latency. Time then counts round
+    /// trips.
     pub(crate) has_exact_timing: bool,
     /// A banned host that no other one may admit.
     pub(crate) thief: Option<usize>,

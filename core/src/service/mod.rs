@@ -1,5 +1,5 @@
-//! Creates the tasks for requests to the S3 API, websites and the Admin API, for requests of other nodes, and for
-//! background jobs.
+//! Creates the tasks for requests to the S3 API, websites and the Admin API, for requests of other
+//! nodes, and for background jobs.
 
 pub mod peer;
 #[cfg(test)]

@@ -69,7 +69,8 @@ async fn handle_and_log(
     result
 }
 
-/// A recovering node may have lost later versions of the rows, so its outcome must not rule them out.
+/// A recovering node may have lost later versions of the rows, so its outcome must not rule them
+/// out.
 fn adjust_for_recovery(view: &View, outcome: Outcome, ops: &[Op]) -> Outcome {
     match outcome {
         Outcome::Applied(applied) if view.recovering => {
@@ -79,8 +80,8 @@ fn adjust_for_recovery(view: &View, outcome: Outcome, ops: &[Op]) -> Outcome {
     }
 }
 
-/// Sets the batch's time to this node's clock, which decides when queued jobs are due and whether the batch meets its
-/// deadline.
+/// Sets the batch's time to this node's clock, which decides when queued jobs are due and whether
+/// the batch meets its deadline.
 fn with_local_time(cx: &Cx, batch: Batch) -> Batch {
     Batch { at: cx.now().wall, ..batch }
 }
@@ -102,8 +103,8 @@ async fn handle_request(
             if !read.is_bounded() {
                 return Err(PeerError::Malformed);
             }
-            // Comparisons may read existing rows even so. Otherwise, two nodes that have lost rows would wait for each
-            // other.
+            // Comparisons may read existing rows even so. Otherwise, two nodes that have lost rows
+            // would wait for each other.
             if !view.vouches_for(vouched) && !matches!(read, Read::Compare(_)) {
                 return Err(PeerError::Syncing);
             }
@@ -118,7 +119,8 @@ async fn handle_request(
             }
             Reply::Answer(answer)
         }
-        // A former holder and a recovering node answer too: an absent row of a snapshot proves nothing anyway.
+        // A former holder and a recovering node answer too: an absent row of a snapshot proves
+        // nothing anyway.
         Request::ReadSnapshot { snapshot, read, .. } => {
             let is_plain = matches!(
                 read,
@@ -200,7 +202,8 @@ fn find_synced_rows(read: &Read) -> Option<(Table, Vec<RowKey>)> {
     Some((*table, keys.clone()))
 }
 
-/// Counts the rows that a sync gets, and reports those that it does not get because they are damaged.
+/// Counts the rows that a sync gets, and reports those that it does not get because they are
+/// damaged.
 async fn record_sent(
     cx: &Cx,
     wanted: Option<(Table, Vec<RowKey>)>,
@@ -219,8 +222,8 @@ async fn record_sent(
     Ok(())
 }
 
-/// A sender that only knows older layouts than those in force misses replicas that its write must reach. A newer layout
-/// is accepted, because the sender counts the quorums.
+/// A sender that only knows older layouts than those in force misses replicas that its write must
+/// reach. A newer layout is accepted, because the sender counts the quorums.
 fn check_layout(view: &View, layout: u64) -> Result<(), PeerError> {
     if layout < view.ring.oldest() { Err(PeerError::Outdated) } else { Ok(()) }
 }

@@ -103,7 +103,8 @@ fn node_serves_reads_only_if_synced_for_the_readers_layout() {
         (first, ring_in_transition(), 0, 0, true),
         (first, ring_in_transition(), 0, 1, false),
         (first, ring_in_transition(), 1, 1, true),
-        // The node only knows that the second layout exists, but the reader knows that the node had all of its data.
+        // The node only knows that the second layout exists, but the reader knows that the node had
+        // all of its data.
         (second, ring_in_transition(), 1, 2, false),
         (second, ring_in_transition(), 2, 2, true),
         // In the first layout, no reader relies on this node.

@@ -1,7 +1,8 @@
 //! Several nodes in memory, with a network that the test controls.
 //!
-//! Every call to another node is encoded, served there by a task, and decoded, as between real nodes. A call takes one
-//! [`RTT`], and local effects take no time. So a request's latency divided by [`RTT`] is [`Session::round_trips`].
+//! Every call to another node is encoded, served there by a task, and decoded, as between real
+//! nodes. A call takes one [`RTT`], and local effects take no time. So a request's latency divided
+//! by [`RTT`] is [`Session::round_trips`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -141,7 +142,8 @@ pub struct Cluster {
 pub use mews_cluster::testing::{build_layout, node_id};
 
 impl Cluster {
-    /// Nodes with an access key and a bucket called `bucket`, created by the first. Each node holds all partitions.
+    /// Nodes with an access key and a bucket called `bucket`, created by the first. Each node holds
+    /// all partitions.
     pub fn replicated(count: usize) -> Self {
         Self::new(count, &build_layout(1, count, |_| (0..count).collect()))
     }

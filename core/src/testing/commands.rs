@@ -11,7 +11,8 @@ use crate::{
     view::{AccessRows, Config},
 };
 
-/// Returns the answer of the first closure that takes the command's type. Without one, its value is the command.
+/// Returns the answer of the first closure that takes the command's type. Without one, its value is
+/// the command.
 macro_rules! answer_by_type {
     ($command:ident, $($answer:expr),* $(,)?) => {{
         $(let $command = match $command.answer_with($answer) {

@@ -1,8 +1,10 @@
-//! Nodes in memory. They perform effects on maps and on a disk that can fail, in an order that the test decides.
+//! Nodes in memory. They perform effects on maps and on a disk that can fail, in an order that the
+//! test decides.
 //!
-//! [`Host::send`] runs a request to its end, and [`Host::run`] a job. [`Host::begin`] and [`RunningTask::step`] perform
-//! one effect at a time, so that a test can interleave requests, or stop. [`Host::trace`] records every effect.
-//! [`cluster`] has several nodes and the network between them.
+//! [`Host::send`] runs a request to its end, and [`Host::run`] a job. [`Host::begin`] and
+//! [`RunningTask::step`] perform one effect at a time, so that a test can interleave requests, or
+//! stop. [`Host::trace`] records every effect. [`cluster`] has several nodes and the network
+//! between them.
 
 #![allow(
     clippy::unwrap_used,

@@ -105,7 +105,8 @@ impl RunningTask {
         self.queue.iter().filter(|(_, step)| step.describe().starts_with(kind)).count()
     }
 
-    /// Performs the oldest effect, or fires the task's timer. False if the task has ended and no effect is left.
+    /// Performs the oldest effect, or fires the task's timer. False if the task has ended and no
+    /// effect is left.
     pub fn step(&mut self, host: &mut Host) -> bool {
         let Some((id, step)) = self.queue.pop_front() else { return self.fire_timer(host) };
         host.elapse(Duration::from_millis(1));
@@ -113,7 +114,8 @@ impl RunningTask {
         true
     }
 
-    /// Performs one step of the effect that `choice` picks, in no time. The power may fail between any two steps.
+    /// Performs one step of the effect that `choice` picks, in no time. The power may fail between
+    /// any two steps.
     pub fn advance(&mut self, host: &mut Host, choice: usize) {
         let at = choice % self.queue.len().max(1);
         match self.queue.remove(at) {

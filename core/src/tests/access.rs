@@ -58,7 +58,8 @@ fn revoking_access_on_one_node_takes_effect_on_all() {
     }
 }
 
-/// A cluster with the object `k`, whose node 2 has missed a policy that allows everything to everybody.
+/// A cluster with the object `k`, whose node 2 has missed a policy that allows everything to
+/// everybody.
 fn cluster_with_missed_policy() -> Cluster {
     let mut cluster = Cluster::replicated(3);
     put_object(&mut cluster, 0, "k", "x");

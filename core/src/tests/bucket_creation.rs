@@ -1,5 +1,5 @@
-//! Two nodes create a bucket of the same name concurrently. One succeeds and the other gets an error, whatever the
-//! order of their calls.
+//! Two nodes create a bucket of the same name concurrently. One succeeds and the other gets an
+//! error, whatever the order of their calls.
 
 use mews_golden::search;
 
@@ -50,8 +50,8 @@ fn assert_one_bucket(cluster: &mut Cluster, nodes: &[usize]) {
     }
 }
 
-/// Plays one schedule: the index of the next call among the pending ones of both requests. Returns how many calls were
-/// pending at each step.
+/// Plays one schedule: the index of the next call among the pending ones of both requests. Returns
+/// how many calls were pending at each step.
 fn race_creations(nodes: usize, schedule: &[usize], same_owner: bool) -> Vec<usize> {
     let mut cluster = cluster_with_rival(nodes);
     let rival = (!same_owner).then_some("rival");
@@ -99,8 +99,8 @@ fn concurrent_bucket_creations_have_one_winner_in_random_orders() {
     }
 }
 
-/// A proposer that fails midway has either created the bucket or not. The next one finds out, and completes the
-/// decision.
+/// A proposer that fails midway has either created the bucket or not. The next one finds out, and
+/// completes the decision.
 #[test]
 fn interrupted_bucket_creation_is_resolved_by_the_next() {
     for after in 0..12 {
@@ -127,8 +127,8 @@ fn interrupted_bucket_creation_is_resolved_by_the_next() {
     }
 }
 
-/// After a failed creation, one node may know the bucket and accept objects. From then on, no client may be told that
-/// the bucket does not exist.
+/// After a failed creation, one node may know the bucket and accept objects. From then on, no
+/// client may be told that the bucket does not exist.
 #[test]
 fn object_in_half_created_bucket_is_readable_on_all_nodes() {
     let mut taken = 0;

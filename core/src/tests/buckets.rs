@@ -133,7 +133,8 @@ fn bucket_deletion_checks_emptiness_on_a_quorum() {
     assert_eq!(cluster.send(2, Req::new("DELETE", "/bucket")).outcome(), "409 BucketNotEmpty");
 }
 
-/// A node that has missed the deletion accepts the request, but a majority of the replicas refuses it.
+/// A node that has missed the deletion accepts the request, but a majority of the replicas refuses
+/// it.
 #[test]
 fn write_to_deleted_bucket_is_refused_by_majority() {
     let mut cluster = Cluster::replicated(3);

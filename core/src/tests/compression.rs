@@ -11,7 +11,8 @@ fn build_log() -> Vec<u8> {
     (0..200).flat_map(|line| format!("GET /albums/{} 200\n", line / 9).into_bytes()).collect()
 }
 
-/// Two nodes with these compression levels. The first has stored a log, and the second has lost its blocks.
+/// Two nodes with these compression levels. The first has stored a log, and the second has lost its
+/// blocks.
 fn build_cluster(levels: [Option<i32>; 2]) -> Cluster {
     let mut cluster = Cluster::replicated(2);
     for (host, level) in cluster.hosts.iter_mut().zip(levels) {

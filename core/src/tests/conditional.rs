@@ -136,7 +136,8 @@ fn check_conditional_copies(mut cluster: Cluster) {
     }
 }
 
-/// Regression: the abort dropped the parts, and the next conditional write completed the proposal that used them.
+/// Regression: the abort dropped the parts, and the next conditional write completed the proposal
+/// that used them.
 #[test]
 fn upload_aborted_during_conditional_completion_stays_readable() {
     let mut cluster = cluster_with_gateways(3);
@@ -246,7 +247,8 @@ fn conditional_put_without_quorum_returns_503_not_412() {
     assert_eq!(cluster.send(0, put_if_absent("a")).status, 503);
 }
 
-/// Regression: reads found nothing on the nearest replicas, so the writer claimed the key again and again.
+/// Regression: reads found nothing on the nearest replicas, so the writer claimed the key again and
+/// again.
 #[test]
 fn conditional_put_finds_row_on_distant_replica() {
     let mut cluster = Cluster::replicated(3);

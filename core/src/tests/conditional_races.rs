@@ -112,7 +112,8 @@ fn retry_after_a_dropped_line_succeeds_at_once() {
     assert_eq!(cluster.send(3, request()).outcome(), "200");
 }
 
-/// The row of the first writer arrives, and is changed, while another writer completes its proposal.
+/// The row of the first writer arrives, and is changed, while another writer completes its
+/// proposal.
 fn change_during_completion(cluster: &mut Cluster, request: Req, change: impl Fn(&mut Cluster)) {
     fail_after_proposal(cluster, request, Delivery::Delayed);
     cluster.elapse(WRITE_DURATION_MAX);
@@ -184,7 +185,8 @@ fn replica_that_has_lost_its_promises_vouches_for_no_older_proposal() {
     assert_eq!(cluster.send(4, put_if_absent("b")).outcome(), LOST);
 }
 
-/// With one replica down, a writer cannot know that nobody has accepted its proposal. These writes overtake the proposal.
+/// With one replica down, a writer cannot know that nobody has accepted its proposal. These writes
+/// overtake the proposal.
 fn lose_race(rivals: impl IntoIterator<Item = Req>) -> String {
     let mut cluster = cluster_with_gateways(3);
     cluster.set_down(&[2]);
@@ -241,7 +243,8 @@ fn retry_gets_its_success_after_later_conditional_writes() {
     }
 }
 
-/// The only replica refuses the commit of a block, because a rival was faster. Returns the files that it keeps for good.
+/// The only replica refuses the commit of a block, because a rival was faster. Returns the files
+/// that it keeps for good.
 fn count_files_after_refusal(prepare: impl Fn(&mut Cluster)) -> usize {
     let mut cluster = cluster_with_replicas(1);
     prepare(&mut cluster);

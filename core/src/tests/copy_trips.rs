@@ -1,4 +1,5 @@
-//! The round trips of copies that share their blocks do not grow with the number of blocks or parts.
+//! The round trips of copies that share their blocks do not grow with the number of blocks or
+//! parts.
 
 use super::{get_object, put_object, spread_cluster, test_bytes};
 use crate::{

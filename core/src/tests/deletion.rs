@@ -1,4 +1,5 @@
-//! A bucket is deleted while an object is written to it: one of the two fails, whatever the order of their calls.
+//! A bucket is deleted while an object is written to it: one of the two fails, whatever the order
+//! of their calls.
 
 use mews_golden::search;
 use serde_json::json;
@@ -137,7 +138,8 @@ fn interrupted_bucket_deletion_is_atomic() {
     BUCKET.interrupt_deletion(|| Cluster::replicated(3));
 }
 
-/// Each replica has missed the deletion of another object. So no replica is empty, but the bucket is.
+/// Each replica has missed the deletion of another object. So no replica is empty, but the bucket
+/// is.
 #[test]
 fn empty_bucket_is_deleted_though_each_replica_missed_a_delete() {
     let mut cluster = Cluster::replicated(3);
@@ -154,8 +156,9 @@ fn empty_bucket_is_deleted_though_each_replica_missed_a_delete() {
     BUCKET.assert_gone(&mut cluster, "");
 }
 
-/// Only one replica has an object, whose writer got no answer. A reader that returns the object must not copy it to
-/// replicas that have just been found empty. Otherwise it would be deleted with the bucket.
+/// Only one replica has an object, whose writer got no answer. A reader that returns the object
+/// must not copy it to replicas that have just been found empty. Otherwise it would be deleted with
+/// the bucket.
 #[test]
 fn read_repair_during_bucket_deletion_keeps_the_bucket() {
     let mut cluster = cluster_with_gateways(3);

@@ -1,4 +1,5 @@
-//! A bucket is deleted while an object is written to it: the allowed outcomes, and the orders of the calls.
+//! A bucket is deleted while an object is written to it: the allowed outcomes, and the orders of
+//! the calls.
 
 use mews_golden::search;
 
@@ -11,8 +12,8 @@ use crate::testing::{
     cluster::{Cluster, Session, build_layout},
 };
 
-/// Storage nodes that all have to agree, and two gateways for the requests. So every step is a call, and may arrive at
-/// any time.
+/// Storage nodes that all have to agree, and two gateways for the requests. So every step is a
+/// call, and may arrive at any time.
 pub(super) fn cluster_with_gateways(storage: usize) -> Cluster {
     Cluster::new(storage + 2, &build_layout(1, storage + 2, |_| (0..storage).collect()))
 }
@@ -51,7 +52,8 @@ impl RacedBucket {
         get_path(cluster, at, &format!("/{}/k", self.name))
     }
 
-    /// Checks that exactly one of the two has succeeded, and that every node agrees. Returns whether it was the write.
+    /// Checks that exactly one of the two has succeeded, and that every node agrees. Returns
+    /// whether it was the write.
     pub(super) fn assert_one_winner(self, race: &mut DeletionRace, what: &str) -> bool {
         let DeletionRace { cluster, sessions, body } = race;
         let [made, deleted] = session_outcomes(sessions);
@@ -93,8 +95,9 @@ impl RacedBucket {
         assert_eq!(cluster.send(1, self.put("k", "again")).outcome(), "200", "{what}");
     }
 
-    /// Tries every order of the first calls of the two. For the later calls, the write has priority in one half of the
-    /// runs, and the deletion in the other. Returns how often the write won, and how often the deletion.
+    /// Tries every order of the first calls of the two. For the later calls, the write has priority
+    /// in one half of the runs, and the deletion in the other. Returns how often the write won, and
+    /// how often the deletion.
     pub(super) fn race_in_every_order(
         self,
         depth: usize,
@@ -120,8 +123,8 @@ impl RacedBucket {
         (made, played - made)
     }
 
-    /// Interrupts a deletion after each of its calls, with and without the loss of its node. The next request finds the
-    /// bucket either whole or gone.
+    /// Interrupts a deletion after each of its calls, with and without the loss of its node. The
+    /// next request finds the bucket either whole or gone.
     pub(super) fn interrupt_deletion(self, begin: impl Fn() -> Cluster) {
         let mut whole = 0;
         let mut gone = 0;

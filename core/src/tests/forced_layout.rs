@@ -1,5 +1,5 @@
-//! After the loss of a write quorum, only the replicas of the next layout may have an acknowledged row. A later write must
-//! replace that row, although its node's clock is behind.
+//! After the loss of a write quorum, only the replicas of the next layout may have an acknowledged
+//! row. A later write must replace that row, although its node's clock is behind.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ fn build_new_layout() -> Layout {
     build_layout(2, 6, |_| vec![3, 4, 5])
 }
 
-/// The survivor misses an object and a part. Then its two peers are lost, and the new replicas are slow. Also returns the upload.
+/// The survivor misses an object and a part. Then its two peers are lost, and the new replicas are
+/// slow. Also returns the upload.
 fn lose_write_quorum() -> (Cluster, String) {
     let old = build_layout(1, 6, |_| vec![0, 1, SURVIVOR]);
     let mut cluster = Cluster::new(6, &old);

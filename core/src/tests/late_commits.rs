@@ -23,7 +23,8 @@ fn create_single_replica() -> Cluster {
     cluster
 }
 
-/// Fails the commit that closes the request's intent, lets the request clean up, and then delivers that commit.
+/// Fails the commit that closes the request's intent, lets the request clean up, and then delivers
+/// that commit.
 fn send_with_late_commit(cluster: &mut Cluster, request: Req) {
     let mut is_first = true;
     cluster.set_network(move |call| {

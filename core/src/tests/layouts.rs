@@ -1,4 +1,5 @@
-//! During a change of the layout, writes reach a quorum of the old replicas and one of the new replicas.
+//! During a change of the layout, writes reach a quorum of the old replicas and one of the new
+//! replicas.
 
 use super::{get_object, put_object, test_bytes};
 use crate::{
@@ -46,7 +47,8 @@ fn writes_during_layout_change_are_readable_in_both_layouts() {
     assert_eq!(get_object(&mut cluster, 3, "blocks"), Ok(test_bytes(3500)));
 }
 
-/// The client reads so slowly that all data has moved before it gets the second page of the block list.
+/// The client reads so slowly that all data has moved before it gets the second page of the block
+/// list.
 #[test]
 #[ignore = "left to .ci/run"]
 fn long_download_continues_after_layout_change() {
@@ -62,8 +64,8 @@ fn long_download_continues_after_layout_change() {
     assert_eq!(download.running.reply.body, test_bytes(300_000));
 }
 
-/// A write without an acknowledgement has reached all old replicas and none of the new ones, which have fetched their
-/// data before.
+/// A write without an acknowledgement has reached all old replicas and none of the new ones, which
+/// have fetched their data before.
 #[test]
 fn value_read_in_old_layout_is_visible_in_new_layout() {
     let one = || (build_layout(1, 4, |_| vec![0]), build_layout(2, 4, |_| vec![3]));
@@ -89,7 +91,8 @@ fn value_read_in_old_layout_is_visible_in_new_layout() {
     }
 }
 
-/// One node was replaced by another. The row is on a write quorum of the old set, and on one node of the new set.
+/// One node was replaced by another. The row is on a write quorum of the old set, and on one node
+/// of the new set.
 #[test]
 fn read_repair_completes_write_quorum_of_new_layout() {
     let old = build_layout(1, 4, |_| vec![0, 1, 2]);
@@ -125,8 +128,8 @@ fn read_during_layout_change_takes_one_round_trip() {
     assert_eq!(cluster.send_timed(0, Req::get("/bucket/k")), ("200".to_owned(), 1));
 }
 
-/// The new replicas have not fetched anything yet, and are away. Old rows are read nevertheless, and are not written
-/// back.
+/// The new replicas have not fetched anything yet, and are away. Old rows are read nevertheless,
+/// and are not written back.
 #[test]
 fn old_rows_are_not_written_back_during_layout_change() {
     let mut cluster = Cluster::new(6, &old_layout());

@@ -75,7 +75,8 @@ fn concurrent_write_survives_expiration() {
     }
 }
 
-/// Such a copy makes an object young again. It comes at the same place in the order of versions as the expiration.
+/// Such a copy makes an object young again. It comes at the same place in the order of versions as
+/// the expiration.
 #[test]
 fn concurrent_copy_onto_itself_survives_expiration() {
     let mut copied = 0;

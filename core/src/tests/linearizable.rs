@@ -1,5 +1,5 @@
-//! Concurrent requests for one key are linearizable, with messages in any order and clocks that differ: some order of
-//! the requests explains all answers.
+//! Concurrent requests for one key are linearizable, with messages in any order and clocks that
+//! differ: some order of the requests explains all answers.
 
 use mews_golden::search;
 
@@ -31,8 +31,8 @@ struct PlannedRequest {
     after: Option<usize>,
 }
 
-/// A request as its client has seen it. Times are steps of the test. Two events have the same time only if neither can
-/// know of the other.
+/// A request as its client has seen it. Times are steps of the test. Two events have the same time
+/// only if neither can know of the other.
 #[derive(Clone, Debug)]
 struct Observation {
     began: usize,
@@ -93,7 +93,8 @@ impl ClientOp {
     }
 }
 
-/// Whether some order of the requests that are not `done` explains their answers, beginning with `value`.
+/// Whether some order of the requests that are not `done` explains their answers, beginning with
+/// `value`.
 fn is_linearizable(history: &[Observation], done: u32, value: ObjectValue) -> bool {
     let open = || history.iter().enumerate().filter(|(at, _)| done & 1 << at == 0);
     let first = open().filter_map(|(_, seen)| seen.ended).min();
@@ -204,5 +205,6 @@ fn check_random_orders(prepare: impl Fn(&mut Cluster, &mut SeededRandom)) {
     assert_eq!(unknown, 0);
 }
 
-/// Without the rule that rows *stand* before they are shown or written again, one order in 200 is not linearizable.
+/// Without the rule that rows *stand* before they are shown or written again, one order in 200 is
+/// not linearizable.
 const ORDERS_TRIED: usize = 900;

@@ -29,7 +29,8 @@ use crate::{
 const BUCKET: BucketId = BucketId([5; 16]);
 const SHARDS: u16 = 6;
 
-/// A change of a key that a write quorum has: two of three replicas. `left_out` is the index of the third.
+/// A change of a key that a write quorum has: two of three replicas. `left_out` is the index of the
+/// third.
 #[derive(Clone, Debug)]
 struct KeyChange {
     key: String,
@@ -62,7 +63,8 @@ fn upload_id() -> VersionId {
     VersionId::new(Stamp(3), [3; 8])
 }
 
-/// Applies the changes in turn, each on two of the three replicas of its key. Returns the keys that exist in the end.
+/// Applies the changes in turn, each on two of the three replicas of its key. Returns the keys that
+/// exist in the end.
 fn apply_changes(cluster: &mut Cluster, table: Table, changes: &[KeyChange]) -> BTreeSet<String> {
     let mut live = BTreeMap::new();
     for (at, change) in (1..).zip(changes) {
@@ -165,7 +167,8 @@ proptest! {
         limit in 1..8_usize,
         at in 0..4_usize,
         dead in proptest::option::of(0..5_usize),
-        // More tombstones than the first page has rows, so that the changes are on a page without them.
+        // More tombstones than the first page has rows, so that the changes are on a page without
+        // them.
         deleted in prop_oneof![Just(0), Just(150_usize)],
         skips_max in prop_oneof![0..5_usize, Just(1000)],
     ) {

@@ -1,4 +1,5 @@
-//! Buckets without a global alias, deleted while an object is written to them. Only one key has a local alias for them.
+//! Buckets without a global alias, deleted while an object is written to them. Only one key has a
+//! local alias for them.
 
 use mews_golden::search;
 use serde_json::json;

@@ -74,7 +74,8 @@ fn get_path(cluster: &mut Cluster, at: usize, path: &str) -> Result<Vec<u8>, Str
     Ok(reply.body)
 }
 
-/// Six storage nodes and a gateway. Each partition is on three nodes, and adjacent partitions are on different ones.
+/// Six storage nodes and a gateway. Each partition is on three nodes, and adjacent partitions are
+/// on different ones.
 fn spread_cluster() -> Cluster {
     Cluster::new(7, &build_layout(1, 7, |p| vec![p % 6, (p + 1) % 6, (p + 2) % 6]))
 }

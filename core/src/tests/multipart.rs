@@ -74,8 +74,8 @@ fn with_large_blocks(mut cluster: Cluster) -> Cluster {
 fn abort_succeeds_if_its_cleanup_arrives_first() {
     let mut cluster = Cluster::replicated(3);
     let id = create_upload(&mut cluster, 0);
-    // The node that was asked has closed the upload and begun to drop it everywhere, before the request reaches the
-    // others.
+    // The node that was asked has closed the upload and begun to drop it everywhere, before the
+    // request reaches the others.
     let upload = VersionId::from_hex(&id).expect("an id");
     let rows: Vec<_> = cluster.hosts[0].store.rows(Table::Upload).collect();
     let (row_key, _) = rows.first().expect("the upload").to_owned();
@@ -172,8 +172,8 @@ fn read_repair_spreads_completion_with_its_manifest() {
     assert_eq!(cluster.send(1, abort).outcome(), "404 NoSuchUpload");
 }
 
-/// With two copies, only one may know a completion that was never acknowledged. A read may get the object's row from
-/// that one, and ask the other for the rest.
+/// With two copies, only one may know a completion that was never acknowledged. A read may get the
+/// object's row from that one, and ask the other for the rest.
 #[test]
 fn completion_on_one_of_two_replicas_is_readable() {
     let mut cluster = Cluster::new(3, &build_layout(1, 3, |_| vec![0, 1]));
@@ -193,8 +193,8 @@ fn completion_on_one_of_two_replicas_is_readable() {
     assert_eq!(get_object(&mut cluster, 2, "big"), Ok(test_bytes(2500)));
 }
 
-/// A completion that was applied on one replica and never acknowledged has other parts than the acknowledged one after
-/// it.
+/// A completion that was applied on one replica and never acknowledged has other parts than the
+/// acknowledged one after it.
 #[test]
 fn second_completion_does_not_mix_parts_with_first() {
     let mut cluster = Cluster::replicated(3);
@@ -229,7 +229,8 @@ fn duplicate_completion_writes_no_row_once_it_has_seen_the_first() {
     assert_eq!(cluster.hosts[2].count(Table::Manifest), 0);
 }
 
-/// A failed completion is on one replica, whose clock is ahead. The retry succeeds on the others, and is overwritten.
+/// A failed completion is on one replica, whose clock is ahead. The retry succeeds on the others,
+/// and is overwritten.
 #[test]
 fn upload_stays_while_a_hidden_completion_can_still_become_current() {
     let mut cluster = Cluster::replicated(3);
@@ -274,8 +275,8 @@ fn deleted_upload_is_dropped_while_a_holder_is_down() {
     assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);
 }
 
-/// Completes an upload twice in a bucket with versioning. The first completion has a part of 2500 bytes and reaches one
-/// replica. Returns the result of a GET of each version, newest first.
+/// Completes an upload twice in a bucket with versioning. The first completion has a part of 2500
+/// bytes and reaches one replica. Returns the result of a GET of each version, newest first.
 fn complete_twice(second_len: usize, change_rows: fn(&mut Host)) -> Vec<Result<Vec<u8>, String>> {
     let mut cluster = Cluster::replicated(3);
     super::versions::enable_versioning(&mut cluster);

@@ -65,7 +65,8 @@ fn requests_without_quorum_return_503() {
     }
 }
 
-/// Any row of the list may be the only one that is stored, and the writer may not survive to drop the data.
+/// Any row of the list may be the only one that is stored, and the writer may not survive to drop
+/// the data.
 #[test]
 fn each_block_list_row_is_written_with_its_intent() {
     for (mut cluster, at) in [(Cluster::replicated(3), 0), (spread_cluster(), 6)] {
@@ -135,7 +136,8 @@ fn reads_are_hedged_around_silent_replica() {
     }
 }
 
-/// The block list continues on another page, which is slow, too. Meanwhile, blocks are requested from other replicas.
+/// The block list continues on another page, which is slow, too. Meanwhile, blocks are requested
+/// from other replicas.
 #[test]
 #[ignore = "left to .ci/run"]
 fn block_loads_are_hedged_while_list_page_is_pending() {
@@ -183,7 +185,8 @@ fn lost_block_is_served_by_peer_and_queued_for_repair() {
     assert_eq!(get_object(&mut cluster, 1, "k"), unsure, "the node that is down may have it");
 }
 
-/// The final batch may have been applied on a node that does not answer. So the data stays, and its intent leads to it.
+/// The final batch may have been applied on a node that does not answer. So the data stays, and its
+/// intent leads to it.
 #[test]
 fn data_of_commit_with_unknown_outcome_is_kept() {
     for applied in [None, Some(1), Some(2)] {
@@ -207,16 +210,16 @@ fn data_of_commit_with_unknown_outcome_is_kept() {
             assert_eq!(intent == IntentRow::Done, done, "{intent:?} at {index}");
         }
         cluster.set_down(&[]);
-        // The coordinator has applied the batch. So a read through it returns the object, and from then on every read
-        // does.
+        // The coordinator has applied the batch. So a read through it returns the object, and from
+        // then on every read does.
         assert_eq!(get_object(&mut cluster, 0, "k"), Ok(test_bytes(3500)));
         cluster.set_down(&[0]);
         assert_eq!(get_object(&mut cluster, 1, "k"), Ok(test_bytes(3500)));
     }
 }
 
-/// A block was stored, but its row in the list was not. The writer drops the block's reference, because no other node
-/// would find it.
+/// A block was stored, but its row in the list was not. The writer drops the block's reference,
+/// because no other node would find it.
 #[test]
 fn failed_put_drops_references_of_unlisted_blocks() {
     let mut cluster = spread_cluster();
@@ -237,7 +240,8 @@ fn failed_put_drops_references_of_unlisted_blocks() {
         for (row_key, value) in host.store.rows(Table::BlockRef) {
             let row: BlockRefRow = table::decode(Table::BlockRef, value).expect("a row");
             let block = Hash::from_slice(&row_key[..32]).expect("a block");
-            // A block on the same replicas as its list is stored with its line, and dropped with it.
+            // A block on the same replicas as its list is stored with its line, and dropped with
+            // it.
             assert_eq!(row.is_live(), listed.contains(&block));
             let_go += usize::from(!row.is_live());
         }

@@ -1,4 +1,5 @@
-//! Data that a conditional write proposes, while writers die and jobs look for data without a writer.
+//! Data that a conditional write proposes, while writers die and jobs look for data without a
+//! writer.
 
 use std::{collections::BTreeSet, time::Duration};
 

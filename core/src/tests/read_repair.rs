@@ -17,8 +17,8 @@ use crate::{
     },
 };
 
-/// A write whose last batch reaches only the replica `only`, and not that of the node that was asked. So it is not
-/// acknowledged. Before that batch, the node makes `commits` local commits.
+/// A write whose last batch reaches only the replica `only`, and not that of the node that was
+/// asked. So it is not acknowledged. Before that batch, the node makes `commits` local commits.
 fn write_to_one_replica(cluster: &mut Cluster, only: usize, ask: Req, commits: usize) {
     cluster.set_network(move |call| match call.effect.starts_with("Commit: object") {
         true if call.to != only => Delivery::Lost,
@@ -187,7 +187,8 @@ fn reads_of_equal_replicas_write_nothing() {
     }
 }
 
-/// Replicas collect a tombstone one after the other, once all have it and it is old. A read does not restore it.
+/// Replicas collect a tombstone one after the other, once all have it and it is old. A read does
+/// not restore it.
 #[test]
 fn read_repair_does_not_restore_collected_tombstone() {
     let mut cluster = Cluster::replicated(3);
@@ -201,7 +202,8 @@ fn read_repair_does_not_restore_collected_tombstone() {
     assert_eq!(cluster.hosts[1].count(Table::Object), 0);
 }
 
-/// With two copies, a read quorum is one. But what one of them shows is on the other one, too, unless that one is away.
+/// With two copies, a read quorum is one. But what one of them shows is on the other one, too,
+/// unless that one is away.
 #[test]
 fn reads_are_monotonic_with_two_replicas() {
     for len in [5, 1000] {
@@ -224,8 +226,8 @@ fn reads_are_monotonic_with_two_replicas() {
     }
 }
 
-/// The only replica that lacks a tombstone gets it, and all replicas collect it. Their clocks are ahead, or they would keep
-/// it for a day.
+/// The only replica that lacks a tombstone gets it, and all replicas collect it. Their clocks are
+/// ahead, or they would keep it for a day.
 fn collect_tombstone(cluster: &mut Cluster) {
     let is_tombstone = |(_, value): &(&[u8], &[u8])| !is_live(value).expect("an object row");
     let tombstone = cluster.hosts[1].store.rows(Table::Object).find(is_tombstone);
@@ -252,8 +254,8 @@ fn deliver_calls(session: &mut Session, cluster: &mut Cluster, to: &[usize]) {
     }
 }
 
-/// A replica returns with an old row, and answers a reader. Then it gets the tombstone, and all replicas collect it.
-/// After that, the others tell the reader that they have no row.
+/// A replica returns with an old row, and answers a reader. Then it gets the tombstone, and all
+/// replicas collect it. After that, the others tell the reader that they have no row.
 #[test]
 fn a_read_does_not_bring_back_a_deleted_object() {
     let mut cluster = Cluster::new(4, &build_layout(1, 4, |_| vec![0, 1, 2]));
@@ -279,7 +281,8 @@ fn read_repair_skips_old_row_after_concurrent_tombstone_collection() {
     cluster.set_down(&[]);
     cluster.elapse(cluster.hosts[0].view.config.tombstone_delay * 2);
     let mut reader = cluster.begin(3, Req::get("/bucket/k"));
-    // Two reads find that the rows differ, two ask for collected tombstones, and one reads the old row again.
+    // Two reads find that the rows differ, two ask for collected tombstones, and one reads the old
+    // row again.
     deliver_calls(&mut reader, &mut cluster, &[0, 1, 0, 1, 0]);
     cluster.set_down(&[0]);
     assert_eq!(cluster.send(1, Req::new("DELETE", "/bucket/k")).status, 204);

@@ -24,7 +24,8 @@ const GATEWAY: usize = 6;
 const HOUR: Duration = Duration::from_hours(1);
 const KEYS: [&str; 8] = ["a", "b/1", "b/2", "b/3", "c", "d/e/1", "d/f", "e"];
 
-/// Six storage nodes and a gateway, with a bucket of two shards that moves one key of each at a time.
+/// Six storage nodes and a gateway, with a bucket of two shards that moves one key of each at a
+/// time.
 fn outgrown_cluster() -> Cluster {
     let mut cluster = spread_cluster();
     for host in &mut cluster.hosts {
@@ -73,7 +74,8 @@ fn finish_move(cluster: &mut Cluster) {
     assert!(bucket_row(cluster, 0).reshard.is_some_and(|reshard| reshard.is_finished()));
 }
 
-/// The job that moves the keys, at the moment when the bucket's row on any node passes a test, and its node.
+/// The job that moves the keys, at the moment when the bucket's row on any node passes a test, and
+/// its node.
 fn run_move_until(cluster: &mut Cluster, test: impl Fn(&BucketRow) -> bool) -> (Session, usize) {
     for at in (0..GATEWAY).cycle().take(4 * GATEWAY) {
         let mut job = cluster.begin_job(at, Job::Reshard);
@@ -407,7 +409,8 @@ fn the_new_shards_are_in_different_partitions() {
     assert_eq!(positions.collect::<std::collections::BTreeSet<_>>().len(), 256);
 }
 
-/// A bucket with a version of "a", and a newer one that has reached only this replica. Returns the replica's node.
+/// A bucket with a version of "a", and a newer one that has reached only this replica. Returns the
+/// replica's node.
 fn cluster_with_failed_write(replica: usize) -> (Cluster, usize) {
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     let mut cluster = outgrown_cluster();

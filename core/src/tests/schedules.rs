@@ -2,8 +2,8 @@
 
 use crate::testing::cluster::{Cluster, Session};
 
-/// Runs both to their ends. `schedule` contains the index of the next call among the pending ones of both; after its
-/// end, the first one is next. Returns how many calls were pending at each step.
+/// Runs both to their ends. `schedule` contains the index of the next call among the pending ones
+/// of both; after its end, the first one is next. Returns how many calls were pending at each step.
 pub(super) fn run_schedule(
     cluster: &mut Cluster,
     sessions: &mut [Session; 2],
@@ -30,8 +30,8 @@ pub(super) fn run_schedule(
     choices
 }
 
-/// Tries every order of the first `depth` calls; later ones go as they come. `play` plays one order by [`run_schedule`].
-/// Returns the number of orders.
+/// Tries every order of the first `depth` calls; later ones go as they come. `play` plays one order
+/// by [`run_schedule`]. Returns the number of orders.
 pub(super) fn try_every_order(depth: usize, mut play: impl FnMut(&[usize]) -> Vec<usize>) -> usize {
     let mut played = 0;
     let mut schedule: Vec<usize> = Vec::new();
@@ -67,7 +67,8 @@ impl SeededRandom {
     }
 }
 
-/// Runs both to their ends, with their calls in a random order drawn from `seed`, and timers in between.
+/// Runs both to their ends, with their calls in a random order drawn from `seed`, and timers in
+/// between.
 pub(super) fn run_in_random_order(cluster: &mut Cluster, sessions: &mut [Session; 2], seed: u64) {
     let mut random = SeededRandom::new(seed);
     while !sessions.iter().all(Session::is_done) {

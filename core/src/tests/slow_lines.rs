@@ -1,4 +1,5 @@
-//! Nodes behind slow lines, and websites without a quorum. The simulator has the scenarios with rates.
+//! Nodes behind slow lines, and websites without a quorum. The simulator has the scenarios with
+//! rates.
 
 use super::{get_object, put_object, test_bytes};
 use crate::{

@@ -1,4 +1,5 @@
-//! Writers with wrong clocks: an acknowledged write comes after everything that was acknowledged before it.
+//! Writers with wrong clocks: an acknowledged write comes after everything that was acknowledged
+//! before it.
 
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
@@ -99,7 +100,8 @@ fn write_with_undecided_order_returns_503_instead_of_repeating() {
     }
 }
 
-/// The first node has a later row, and only the third one could tell whether a reader has seen the write.
+/// The first node has a later row, and only the third one could tell whether a reader has seen the
+/// write.
 #[test]
 fn write_beside_a_down_or_late_replica_is_decided_without_it() {
     let gone = || Err("404 NoSuchKey".to_owned());
@@ -185,8 +187,8 @@ pub(super) fn delete_entry(entry: &str) -> Req {
     Req::new("POST", "/bucket?delete").body(body).with_md5()
 }
 
-/// One replica has a write. A reader shows it and another write replaces it, all before the first writer's other
-/// messages arrive.
+/// One replica has a write. A reader shows it and another write replaces it, all before the first
+/// writer's other messages arrive.
 #[test]
 fn write_seen_by_reader_is_not_repeated_over_later_write() {
     let gone = || Err("404 NoSuchKey".to_owned());
@@ -211,8 +213,8 @@ fn write_seen_by_reader_is_not_repeated_over_later_write() {
     }
 }
 
-/// A reader has asked one replica before the acknowledged write reached it. On another one, it finds an older write
-/// from a slow clock.
+/// A reader has asked one replica before the acknowledged write reached it. On another one, it
+/// finds an older write from a slow clock.
 #[test]
 fn read_never_returns_version_older_than_acknowledged_write() {
     let mut cluster = with_gateways();
@@ -259,8 +261,8 @@ fn multi_object_delete_repeats_each_key_independently() {
     let mut cluster = with_gateways();
     put_object(&mut cluster, 0, "l", "old");
     cluster.skew[4] = 60_000;
-    // One key has a later version that the deletion must replace. The deletion of the other key is seen, and then
-    // replaced.
+    // One key has a later version that the deletion must replace. The deletion of the other key is
+    // seen, and then replaced.
     put_object(&mut cluster, 4, "l", "ahead");
     let body = "<Delete><Object><Key>k</Key></Object><Object><Key>l</Key></Object></Delete>";
     let ask = Req::new("POST", "/bucket?delete").body(body).with_md5();

@@ -12,8 +12,8 @@ use super::{Stored, Table, digest, filter, recount, serial, trash};
 pub enum Read {
     /// Rows by key → [`Answer::Values`], one for each key, in order.
     Get(#[serde(with = "serial::keys")] Vec<(Table, Vec<u8>)>),
-    /// An object row and what a GET reads next: its inline payload, or the beginning of its block list →
-    /// [`Answer::Object`].
+    /// An object row and what a GET reads next: its inline payload, or the beginning of its block
+    /// list → [`Answer::Object`].
     Object {
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
@@ -40,7 +40,8 @@ pub enum Read {
     ListDigest(ListQuery),
     /// An anti-entropy query → [`Answer::Compared`].
     Compare(digest::CompareQuery),
-    /// Finds wrong counts → [`Answer::Recounted`]. Local only, because it may read all counted rows.
+    /// Finds wrong counts → [`Answer::Recounted`]. Local only, because it may read all counted
+    /// rows.
     Recount(recount::RecountQuery),
     /// Replaced rows, for an undo. Each query names its answer.
     Trash(trash::TrashQuery),
@@ -63,8 +64,9 @@ impl Read {
         }
     }
 
-    /// The maximum number of rows in an answer to a peer. The longest page that a task reads from other nodes is the
-    /// references of a block to purge. Rows have some hundred bytes; larger ones are read in smaller pages.
+    /// The maximum number of rows in an answer to a peer. The longest page that a task reads from
+    /// other nodes is the references of a block to purge. Rows have some hundred bytes; larger ones
+    /// are read in smaller pages.
     pub const ROWS_MAX: usize = 10_000;
 
     /// Whether a peer may send it: the answer is bounded, and does not grow with the table.
@@ -91,14 +93,15 @@ pub struct ListQuery {
     pub shards: Vec<u16>,
     #[serde(with = "serde_bytes")]
     pub prefix: Vec<u8>,
-    /// Keys that contain this string after the prefix are rolled up into one common prefix, and skipped with a seek.
+    /// Keys that contain this string after the prefix are rolled up into one common prefix, and
+    /// skipped with a seek.
     #[serde(with = "serde_bytes")]
     pub delimiter: Vec<u8>,
     pub from: ListStart,
     /// Entries at most, common prefixes included.
     pub limit: usize,
-    /// Whether several replicas are read and their pages merged. Then deleted rows are entries too, because another
-    /// replica may not know of the deletion, and common prefixes have witnesses.
+    /// Whether several replicas are read and their pages merged. Then deleted rows are entries too,
+    /// because another replica may not know of the deletion, and common prefixes have witnesses.
     pub merged: bool,
     /// Narrows a merged page.
     #[serde(default, skip_serializing_if = "ListFilter::is_all")]
@@ -113,7 +116,8 @@ pub enum ListFilter {
     All,
     /// Live rows. After skipping `skips_max` tombstones, the page ends with the next one.
     Live { skips_max: usize },
-    /// Only the rows with these keys and IDs, which are in order, whether live or not. No common prefixes.
+    /// Only the rows with these keys and IDs, which are in order, whether live or not. No common
+    /// prefixes.
     Only(Vec<(ByteBuf, Option<VersionId>)>),
 }
 
@@ -130,7 +134,8 @@ impl ListQuery {
         self.table == Table::Upload || self.shards.iter().all(is_versions)
     }
 
-    /// The common prefix that a key is rolled up into: up to and including the first delimiter after the prefix.
+    /// The common prefix that a key is rolled up into: up to and including the first delimiter
+    /// after the prefix.
     pub fn common_prefix(&self, key: &[u8]) -> Option<Vec<u8>> {
         let delimiter = &self.delimiter[..];
         if delimiter.is_empty() {
@@ -145,7 +150,8 @@ impl ListQuery {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListStart {
     Start,
-    /// After this key and all its uploads. If the key ends with a common prefix of the listing, after that prefix.
+    /// After this key and all its uploads. If the key ends with a common prefix of the listing,
+    /// after that prefix.
     After(#[serde(with = "serde_bytes")] Vec<u8>),
     /// In a listing of uploads or versions: after this one of this key.
     AfterUpload(#[serde(with = "serde_bytes")] Vec<u8>, VersionId),
@@ -194,7 +200,8 @@ pub enum ListEntry {
     Row {
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
-        /// In a listing of uploads: the upload's id. Of versions: the inverted id, or [`key::NULL_VERSION`](crate::table::key::NULL_VERSION).
+        /// In a listing of uploads: the upload's id. Of versions: the inverted id, or
+        /// [`key::NULL_VERSION`](crate::table::key::NULL_VERSION).
         upload: Option<VersionId>,
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
@@ -203,8 +210,9 @@ pub enum ListEntry {
         /// Ends with the delimiter.
         #[serde(with = "serde_bytes")]
         prefix: Vec<u8>,
-        /// With [`ListQuery::merged`], live rows that prove the prefix: the first of each index shard, in order of shards,
-        /// at most [`Witness::MAX`]. Two replicas with one witness in common agree on the prefix.
+        /// With [`ListQuery::merged`], live rows that prove the prefix: the first of each index
+        /// shard, in order of shards, at most [`Witness::MAX`]. Two replicas with one witness in
+        /// common agree on the prefix.
         witnesses: Vec<Witness>,
     },
 }
@@ -229,7 +237,8 @@ pub struct Witness {
 }
 
 impl Witness {
-    /// Witnesses of an entry at most. Replicas that read different shards usually still have one of these in common.
+    /// Witnesses of an entry at most. Replicas that read different shards usually still have one of
+    /// these in common.
     pub const MAX: usize = 4;
 }
 
@@ -244,7 +253,8 @@ pub struct ObjectReply {
     pub row: Vec<u8>,
     /// The inline payload, if requested.
     pub inline: Option<Bytes>,
-    /// The first rows of the block list, if requested: keys and values, at most [`ObjectReply::BLOCK_ROWS_MAX`].
+    /// The first rows of the block list, if requested: keys and values, at most
+    /// [`ObjectReply::BLOCK_ROWS_MAX`].
     #[serde(with = "serial::rows")]
     pub blocks: Rows,
 }
@@ -276,8 +286,9 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// What replicas compare in place of an object or a page; `None` for other answers. For an object, it covers only the
-    /// row, which decides on the payload. The previous release must compute the same digest.
+    /// What replicas compare in place of an object or a page; `None` for other answers. For an
+    /// object, it covers only the row, which decides on the payload. The previous release must
+    /// compute the same digest.
     pub fn digest(&self) -> Option<Hash> {
         match self {
             Self::Object(found) => Some(digest_object(found.as_ref())),
@@ -298,7 +309,8 @@ impl Answer {
         matches!(self, Self::Values(values) if values.iter().all(Option::is_some))
     }
 
-    /// The answer to a [`Read::Get`]. Panics on any other, as do the methods below: it would be a bug.
+    /// The answer to a [`Read::Get`]. Panics on any other, as do the methods below: it would be a
+    /// bug.
     pub fn into_values(self) -> Vec<Option<Stored>> {
         let Self::Values(values) = self else { self.panic_wrong_answer("a Get") };
         values

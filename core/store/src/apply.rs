@@ -1,4 +1,5 @@
-//! The transaction body: applies a batch to the tables. Synchronous, deterministic, and total for valid batches.
+//! The transaction body: applies a batch to the tables. Synchronous, deterministic, and total for
+//! valid batches.
 
 use std::time::Duration;
 
@@ -35,11 +36,12 @@ pub struct DeletionDelays {
     pub tombstone: Duration,
 }
 
-/// Applies a batch: checks its guards against the state before it, then makes its changes in order, hooks included.
+/// Applies a batch: checks its guards against the state before it, then makes its changes in order,
+/// hooks included.
 ///
 /// # Errors
-/// Those of the engine, or [`StoreError::Damaged`] for a stored or incoming row that does not decode. The transaction
-/// then holds a part of the batch and must be aborted.
+/// Those of the engine, or [`StoreError::Damaged`] for a stored or incoming row that does not
+/// decode. The transaction then holds a part of the batch and must be aborted.
 pub fn apply_batch(
     batch: &Batch,
     writer: &mut dyn Writer,
@@ -77,7 +79,8 @@ pub(super) fn read_intent(
     table::decode_optional(Table::Intent, snapshot.get(Table::Intent, intent_key)?)
 }
 
-/// Whether this intent voids the rows of `table` under its id. Void rows are never stored again, even from a peer.
+/// Whether this intent voids the rows of `table` under its id. Void rows are never stored again,
+/// even from a peer.
 pub(super) fn is_voided_by(table: Table, intent: Option<IntentRow>) -> bool {
     match intent {
         None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => false,
@@ -96,8 +99,9 @@ pub(super) struct BatchApplier<'a> {
     pub(super) op_index: usize,
     pub(super) delays: DeletionDelays,
     pub(super) applied: Applied,
-    /// Whether the row being merged replaces a damaged one, which all counts and the fingerprint include already.
-    /// Usually it is the same row. If not, the counts are wrong until the recount that the merge requests.
+    /// Whether the row being merged replaces a damaged one, which all counts and the fingerprint
+    /// include already. Usually it is the same row. If not, the counts are wrong until the recount
+    /// that the merge requests.
     pub(super) replaces_damaged: bool,
 }
 
@@ -215,7 +219,8 @@ impl<'a> BatchApplier<'a> {
         }
     }
 
-    /// Whether a row's data or upload has been dropped, or its bucket deleted, so that the row must not be stored again.
+    /// Whether a row's data or upload has been dropped, or its bucket deleted, so that the row must
+    /// not be stored again.
     fn is_void(&self, table: Table, row_key: &[u8]) -> Result<bool, StoreError> {
         if table == Table::Setting {
             let bucket = key::bucket_of_setting(row_key)
@@ -230,9 +235,9 @@ impl<'a> BatchApplier<'a> {
         Ok(is_voided_by(table, read_intent(intent_key, self.writer)?))
     }
 
-    /// Queues the removal of a part that arrives after its upload has ended. Its writer closes the intent of its data,
-    /// so nothing else would collect the data. The job keeps it if the object contains the part. Replicas that send the
-    /// part later send no intent.
+    /// Queues the removal of a part that arrives after its upload has ended. Its writer closes the
+    /// intent of its data, so nothing else would collect the data. The job keeps it if the object
+    /// contains the part. Replicas that send the part later send no intent.
     fn drop_late_part(
         &mut self,
         table: Table,
@@ -335,15 +340,16 @@ impl<'a> BatchApplier<'a> {
         Ok(())
     }
 
-    /// Removes entries of deleted buckets from the key's list of buckets, also when another node sends them again.
-    /// Every request reads the list, and it would grow with each bucket that the key creates and deletes. Deleted
-    /// buckets stay deleted, so these entries mean nothing.
+    /// Removes entries of deleted buckets from the key's list of buckets, also when another node
+    /// sends them again. Every request reads the list, and it would grow with each bucket that the
+    /// key creates and deletes. Deleted buckets stay deleted, so these entries mean nothing.
     fn merge_access_key(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let merge::Merged { before, after: mut row, .. } =
             self.merge_row::<AccessKeyRow>(key, value)?;
         let count = row.buckets.len();
-        // A lookup of all buckets for each new one would be quadratic. This way, a new one costs at most 16 on average.
-        // The new one is always looked up. Otherwise, an entry that one node has removed could come back to it for ever.
+        // A lookup of all buckets for each new one would be quadratic. This way, a new one costs at
+        // most 16 on average. The new one is always looked up. Otherwise, an entry that one node
+        // has removed could come back to it for ever.
         if let Some(before) = before
             && before.buckets.len() + 1 == count
             && !count.is_multiple_of(count.div_ceil(16).next_power_of_two())
@@ -461,8 +467,9 @@ impl<'a> BatchApplier<'a> {
         Ok(())
     }
 
-    /// Queues a job, due at `due` at the earliest. An equal job queued for that time may be running and have read the
-    /// state before this change. So this one becomes another row, a millisecond later.
+    /// Queues a job, due at `due` at the earliest. An equal job queued for that time may be running
+    /// and have read the state before this change. So this one becomes another row, a millisecond
+    /// later.
     pub(super) fn enqueue(
         &mut self,
         mut due: Timestamp,
@@ -485,7 +492,8 @@ impl<'a> BatchApplier<'a> {
             return self.writer.put(Table::Queue, &key, &value);
         }
         let hash = blake3::hash(&value);
-        // It is not running yet. And the end of a snapshot's hold finds its blocks by their exact due time.
+        // It is not running yet. And the end of a snapshot's hold finds its blocks by their exact
+        // due time.
         let is_waiting_reap = matches!(job, QueueItem::Reap { .. }) && due > self.at;
         loop {
             let key = key::queue(due, &hash);

@@ -27,7 +27,8 @@ fn access_key_permanently_drops_permissions_of_deleted_buckets() {
     }
     apply_ops(&mut store, vec![allowed(&[live])]);
     assert_eq!(listed(&store), [live]);
-    // The other replica has not written the key since. Both are equal once each has received the other's row.
+    // The other replica has not written the key since. Both are equal once each has received the
+    // other's row.
     let value = store.get(Table::AccessKey, b"key").expect("it reads").expect("a row");
     apply_ops(&mut store, vec![allowed(&[live, gone])]);
     let value = value.sound().expect("sound");

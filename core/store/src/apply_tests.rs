@@ -470,7 +470,8 @@ fn any_upload_op() -> impl Strategy<Value = Op> {
 
 type EncodedRows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// The tables on which all replicas must agree. The queue may differ: it holds this node's own work.
+/// The tables on which all replicas must agree. The queue may differ: it holds this node's own
+/// work.
 fn replicated_tables(store: &MapStore) -> BTreeMap<Table, EncodedRows> {
     let tables = [Table::Object, Table::Inline, Table::Counter, Table::BlockRef, Table::BlockCount];
     let rows = |table| store.rows(table).map(|(k, v)| (k.to_vec(), v.to_vec())).collect();
@@ -528,7 +529,8 @@ proptest! {
         apply_ops(&mut b, again);
         let mut a = replicated_tables(&a);
         let mut b = replicated_tables(&b);
-        // Removes counts of zero: a block that lost all its references has one only where it ever had a live reference.
+        // Removes counts of zero: a block that lost all its references has one only where it ever
+        // had a live reference.
         for side in [&mut a, &mut b] {
             let counted = |value: &[u8]| {
                 let row: BlockCountRow = table::decode(Table::BlockCount, value).expect("a count");
@@ -540,8 +542,8 @@ proptest! {
     }
 }
 
-/// An upload was completed or aborted while one of its parts was on its way, and the node has forgotten its row. Only
-/// the intent is left.
+/// An upload was completed or aborted while one of its parts was on its way, and the node has
+/// forgotten its row. Only the intent is left.
 #[test]
 fn part_arriving_after_its_upload_ended_is_dropped() {
     for end in [IntentRow::Done, IntentRow::Dropped] {

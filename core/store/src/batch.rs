@@ -18,16 +18,17 @@ use super::{
 /// A set of changes that become visible and durable together, or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
-    /// The database file that the batch belongs to, derived from the ring position of its rows. Always 0 while a node
-    /// has one file.
+    /// The database file that the batch belongs to, derived from the ring position of its rows.
+    /// Always 0 while a node has one file.
     pub shard: u16,
     /// The wall clock where the batch was made. Due times of queued work count from it.
     pub at: Timestamp,
     /// All must hold, or nothing changes.
     pub guards: Vec<Guard>,
     pub ops: Vec<Op>,
-    /// A block whose file is on this node, and durable with this batch: its first reference need not queue a fetch. Set where
-    /// `PeerEffect::StoreBlock` turns into a commit, and by [`Batch::release_block`].
+    /// A block whose file is on this node, and durable with this batch: its first reference need
+    /// not queue a fetch. Set where `PeerEffect::StoreBlock` turns into a commit, and by
+    /// [`Batch::release_block`].
     #[serde(skip)]
     pub stored: Option<Hash>,
 }
@@ -38,8 +39,8 @@ impl Batch {
         Self { shard: 0, at, guards: Vec::new(), ops, stored: None }
     }
 
-    /// The batches that record that a row is damaged on this node, unless that is known. Commit them in this order: a
-    /// repair that ends in between then sees the first.
+    /// The batches that record that a row is damaged on this node, unless that is known. Commit
+    /// them in this order: a repair that ends in between then sees the first.
     pub fn record_damage(at: Timestamp) -> [Self; 2] {
         [NEW_DAMAGE_KEY, DAMAGED_COUNT_KEY].map(|key| {
             let table = Table::Meta;
@@ -48,8 +49,9 @@ impl Batch {
         })
     }
 
-    /// Queues the deletion of a block that has no count, by adding a reference and removing it again. So the block passes the
-    /// same delay, holds and checks as that of a deleted object. An existing count stays as it is, because it has the holds.
+    /// Queues the deletion of a block that has no count, by adding a reference and removing it
+    /// again. So the block passes the same delay, holds and checks as that of a deleted object. An
+    /// existing count stays as it is, because it has the holds.
     pub fn release_block(at: Timestamp, block: Hash) -> Self {
         let key = key::block_ref(block, VersionId::default());
         let add = Op::merge(key.clone(), &BlockRefRow::Live { owner: None });
@@ -95,19 +97,21 @@ pub enum Op {
         /// Encoded by [`crate::table::encode`].
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
-        /// The payload of an object row with [`crate::table::object::Content::Inline`]. It is kept while that version
-        /// is the current one.
+        /// The payload of an object row with [`crate::table::object::Content::Inline`]. It is kept
+        /// while that version is the current one.
         inline: Option<Bytes>,
     },
-    /// Removes a row and runs the schema's hook for deletions. Only for rows that every replica has agreed to forget:
-    /// collected tombstones, block lists and references of dropped data, finished queue entries.
+    /// Removes a row and runs the schema's hook for deletions. Only for rows that every replica has
+    /// agreed to forget: collected tombstones, block lists and references of dropped data, finished
+    /// queue entries.
     Remove {
         table: Table,
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
     },
-    /// Removes a sharded row whose position this node no longer holds. Unlike [`Op::Remove`], it drops no data, because
-    /// the row lives on with its new holders. Only the counts of this node change.
+    /// Removes a sharded row whose position this node no longer holds. Unlike [`Op::Remove`], it
+    /// drops no data, because the row lives on with its new holders. Only the counts of this node
+    /// change.
     ///
     /// Also removes a payload or an entry of the queue, but only a damaged one.
     Forget {
@@ -115,8 +119,8 @@ pub enum Op {
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
     },
-    /// Removes a tombstone that every replica has, if the stored row equals `value` and everything that it voids is
-    /// gone from this node. Otherwise nothing happens.
+    /// Removes a tombstone that every replica has, if the stored row equals `value` and everything
+    /// that it voids is gone from this node. Otherwise nothing happens.
     Collect {
         table: Table,
         #[serde(with = "serde_bytes")]
@@ -136,15 +140,16 @@ pub enum Op {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         writer: Option<Box<crate::claim::ProcessId>>,
     },
-    /// Corrects a count by the difference that [`Read::Recount`](super::Read::Recount) has found. Only on the own node.
+    /// Corrects a count by the difference that [`Read::Recount`](super::Read::Recount) has found.
+    /// Only on the own node.
     Correct(recount::Correction),
     Enqueue {
         due: Timestamp,
         job: crate::table::queue::QueueItem,
     },
-    /// Deletes a block without references. If it still has none when the batch is applied, its count row is deleted and
-    /// its hash added to [`Applied::reaped`]. A [row](key::pending_unlink) stays until the job has unlinked the file.
-    /// A [kept](crate::kept) block stays.
+    /// Deletes a block without references. If it still has none when the batch is applied, its
+    /// count row is deleted and its hash added to [`Applied::reaped`]. A [row](key::pending_unlink)
+    /// stays until the job has unlinked the file. A [kept](crate::kept) block stays.
     Reap {
         block: Hash,
     },
@@ -177,21 +182,21 @@ pub enum Guard {
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
     },
-    /// The row is live or has not arrived on this node. For writers that have found a bucket or an upload live on other
-    /// replicas: a replica that lags behind must not refuse.
+    /// The row is live or has not arrived on this node. For writers that have found a bucket or an
+    /// upload live on other replicas: a replica that lags behind must not refuse.
     NotDeleted {
         table: Table,
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
     },
-    /// The batch arrives before the deadline, by [`Batch::at`], which a node that receives a batch sets to its own
-    /// clock. So writes abandoned by the deadline stay abandoned.
+    /// The batch arrives before the deadline, by [`Batch::at`], which a node that receives a batch
+    /// sets to its own clock. So writes abandoned by the deadline stay abandoned.
     Before {
         /// The first moment that is too late.
         deadline: Timestamp,
     },
-    /// The batch does not arrive before this time, by the same clock. It keeps one wrong clock from ending an object
-    /// lock's retention early.
+    /// The batch does not arrive before this time, by the same clock. It keeps one wrong clock from
+    /// ending an object lock's retention early.
     After { time: Timestamp },
     /// The stored row equals this value, byte for byte, or both are damaged.
     Unchanged {
@@ -202,22 +207,26 @@ pub enum Guard {
     },
     /// The bucket has no objects and no versions on this node.
     Empty { bucket: BucketId },
-    /// As far as this node knows, no deletion of the bucket is in progress. Required by batches that create an object,
-    /// because a deletion seals the bucket before it checks that it is empty.
+    /// As far as this node knows, no deletion of the bucket is in progress. Required by batches
+    /// that create an object, because a deletion seals the bucket before it checks that it is
+    /// empty.
     Unsealed { bucket: BucketId },
-    /// As far as this node knows, the bucket's rules for versions have not changed since this time. Required by batches
-    /// that replace or delete an object: a node that has missed a change would delete versions that are to be kept. Nor
-    /// does the batch write an object to a shard that its key is leaving.
+    /// As far as this node knows, the bucket's rules for versions have not changed since this time.
+    /// Required by batches that replace or delete an object: a node that has missed a change would
+    /// delete versions that are to be kept. Nor does the batch write an object to a shard that its
+    /// key is leaving.
     Rules { bucket: BucketId, since: Stamp },
-    /// No stored object row has this version or a greater one, so the batch's own row will win. Required by rows whose
-    /// data lives in other rows (blocks, parts): the data of a losing row is dropped, while a writer that retries under
-    /// a later version keeps its data. For the same reason a row replaced by one with the same data drops nothing.
+    /// No stored object row has this version or a greater one, so the batch's own row will win.
+    /// Required by rows whose data lives in other rows (blocks, parts): the data of a losing row is
+    /// dropped, while a writer that retries under a later version keeps its data. For the same
+    /// reason a row replaced by one with the same data drops nothing.
     Newest {
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
         version: VersionId,
     },
-    /// The intent of the data is neither abandoned nor dropped. Required by the batch that refers to the data.
+    /// The intent of the data is neither abandoned nor dropped. Required by the batch that refers
+    /// to the data.
     Wanted {
         /// The ring position of its block list.
         position: Position,
@@ -256,8 +265,8 @@ impl Guard {
 
 /// The outcome of a batch that a guard may have refused.
 ///
-/// On the wire, a refusal has the index of its guard. Callers decide by the guard itself, so that one more guard in a
-/// batch changes no meaning.
+/// On the wire, a refusal has the index of its guard. Callers decide by the guard itself, so that
+/// one more guard in a batch changes no meaning.
 pub trait Refusable {
     /// The index into [`Batch::guards`], if the batch was refused.
     fn refused_index(&self) -> Option<usize>;
@@ -300,8 +309,8 @@ impl Refusable for Outcome {
 /// The result of an applied batch, for the shell and for the batch's writer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
-    /// A row with a greater version was stored already and stays. A writer that must be last retries with a stamp past
-    /// this one.
+    /// A row with a greater version was stored already and stays. A writer that must be last
+    /// retries with a stamp past this one.
     pub superseded_by: Option<Stamp>,
     /// Blocks whose count rows were deleted. The shell unlinks their files.
     pub reaped: Vec<Hash>,
@@ -318,15 +327,17 @@ pub struct Applied {
 pub struct Superseded {
     /// Index into [`Batch::ops`].
     pub op: usize,
-    /// The later version's stamp; 0 if the replica lacks rows and so cannot tell whether a later version exists.
+    /// The later version's stamp; 0 if the replica lacks rows and so cannot tell whether a later
+    /// version exists.
     pub by: Stamp,
-    /// Whether the row was stored here before, written back by a reader, and has been replaced since. `None` if the
-    /// node may have forgotten it.
+    /// Whether the row was stored here before, written back by a reader, and has been replaced
+    /// since. `None` if the node may have forgotten it.
     pub stood: Option<bool>,
 }
 
 impl Applied {
-    /// Marks every object write as possibly superseded. A replica that has lost rows cannot rule out later versions.
+    /// Marks every object write as possibly superseded. A replica that has lost rows cannot rule
+    /// out later versions.
     #[must_use]
     pub fn mark_uncertain(mut self, ops: &[Op]) -> Self {
         let objects = ops.iter().enumerate().filter(|(_, op)| op.is_object_write());

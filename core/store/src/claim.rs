@@ -1,9 +1,10 @@
 //! One replica's part in the consensus on a conditional write.
 //!
-//! A writer first claims the key under a ballot: the replica promises to refuse smaller ballots, and reports its object
-//! row and the last proposal that may still take effect. Then the writer proposes a row under the same ballot. Once a
-//! majority has accepted it, the row is written like any other. `quorum::claim` counts the answers, and
-//! `s3::object::conditional_write` is the writer.
+//! A writer first claims the key under a ballot: the replica promises to refuse smaller ballots,
+//! and reports its object row and the last proposal that may still take effect. Then the writer
+//! proposes a row under the same ballot. Once a majority has accepted it, the row is written like
+//! any other. `quorum::claim` counts the answers, and `s3::object::conditional_write` is the
+//! writer.
 
 use std::time::Duration;
 
@@ -20,16 +21,19 @@ use crate::table::{
     object::{Content, ObjectRow, WriteOrder},
 };
 
-/// Longer than any conditional write takes: 20 s until its last claim, 30 s for that and its reads, and 10 s for its proposal. After
-/// this time, a lost promise does no harm, and another writer may complete any proposal.
+/// Longer than any conditional write takes: 20 s until its last claim, 30 s for that and its reads,
+/// and 10 s for its proposal. After this time, a lost promise does no harm, and another writer may
+/// complete any proposal.
 pub const WRITE_DURATION_MAX: Duration = Duration::from_mins(1);
 
-/// The key in [`Table::Meta`] of the greatest ballot among the promises that this replica has deleted. A proposal under
-/// such a ballot may wait at an absent replica. It would replace the write of a node whose clock is behind.
+/// The key in [`Table::Meta`] of the greatest ballot among the promises that this replica has
+/// deleted. A proposal under such a ballot may wait at an absent replica. It would replace the
+/// write of a node whose clock is behind.
 pub const FORGOTTEN_BALLOT_KEY: &[u8] = MetaKey::ForgottenBallot.bytes();
 
-/// The greatest difference between clocks for which that ballot counts. Beyond it, a node refuses its clients as well.
-/// Otherwise, one fast clock would push the ballots of all conditional writes into the future.
+/// The greatest difference between clocks for which that ballot counts. Beyond it, a node refuses
+/// its clients as well. Otherwise, one fast clock would push the ballots of all conditional writes
+/// into the future.
 const CLOCK_SKEW_MAX: Duration = Duration::from_mins(15);
 
 /// One run of a node's process.
@@ -49,15 +53,16 @@ pub enum ClaimReply {
     Granted {
         /// The current object row, without its payload.
         row: Option<ObjectReply>,
-        /// The accepted proposal that comes after the row, with its payload. Not reported to a proposer.
+        /// The accepted proposal that comes after the row, with its payload. Not reported to a
+        /// proposer.
         proposal: Option<ObjectReply>,
         /// Whether the writer of the proposal has ended, without writing the row to a quorum.
         abandoned: bool,
         /// The writer of the proposal. If its node has started again, it has ended, too.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         writer: Option<ProcessId>,
-        /// The end of this replica's last suspension. It may have forgotten proposals from before that time. Reported only
-        /// to a claim that names its writer.
+        /// The end of this replica's last suspension. It may have forgotten proposals from before
+        /// that time. Reported only to a claim that names its writer.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         suspended_until: Option<Timestamp>,
     },
@@ -154,10 +159,10 @@ pub(super) fn apply_claim(
     Ok(ClaimReply::Granted { row, proposal, abandoned, writer, suspended_until })
 }
 
-/// Whether a proposal is so old that nobody may complete it: its row may have been written and deleted again, and the
-/// tombstone may be collected. `tombstone_ttl` is how long one is kept. Like the age of tombstones, that of proposals follows
-/// from their stamps, because the clocks of their writers may have been wrong. A new lock of an old version is a new
-/// proposal.
+/// Whether a proposal is so old that nobody may complete it: its row may have been written and
+/// deleted again, and the tombstone may be collected. `tombstone_ttl` is how long one is kept. Like
+/// the age of tombstones, that of proposals follows from their stamps, because the clocks of their
+/// writers may have been wrong. A new lock of an old version is a new proposal.
 fn is_proposal_expired(
     proposal: &ObjectReply,
     now: Timestamp,
@@ -180,7 +185,8 @@ pub enum ClaimState {
 }
 
 impl ClaimRow {
-    /// The state of the write, given the encoded object row `row`. `tombstone_ttl` is how long a tombstone is kept.
+    /// The state of the write, given the encoded object row `row`. `tombstone_ttl` is how long a
+    /// tombstone is kept.
     ///
     /// # Errors
     /// [`StoreError::Damaged`] if a row does not decode.
@@ -209,7 +215,8 @@ impl ClaimRow {
     }
 }
 
-/// The change that suspends a replica that has lost promises, until all conditional writes in flight have ended.
+/// The change that suspends a replica that has lost promises, until all conditional writes in
+/// flight have ended.
 pub fn suspend_claims(at: Timestamp) -> Op {
     let key = CLAIM_SUSPENSION_KEY.to_vec();
     let value = at.after(WRITE_DURATION_MAX).0.to_be_bytes().to_vec();
@@ -221,7 +228,8 @@ pub fn decode_forgotten_ballot(value: Option<Stored>, at: Timestamp) -> Option<V
     VersionId::from_slice(&value?.sound()?).filter(|ballot| is_within_skew(*ballot, at))
 }
 
-/// Raises `forgotten` to the ballot of a deleted promise. Returns the change that stores it, if any.
+/// Raises `forgotten` to the ballot of a deleted promise. Returns the change that stores it, if
+/// any.
 pub fn forget_promise(
     forgotten: &mut Option<VersionId>,
     promised: VersionId,
@@ -242,8 +250,8 @@ fn decode_suspension(value: Option<Stored>) -> Option<Timestamp> {
     value?.sound()?.try_into().ok().map(u64::from_be_bytes).map(Timestamp)
 }
 
-/// The change that begins a suspension anew if the clock has gone back since. It would otherwise last for as long as the
-/// clock was ahead. `value` is that of [`CLAIM_SUSPENSION_KEY`].
+/// The change that begins a suspension anew if the clock has gone back since. It would otherwise
+/// last for as long as the clock was ahead. `value` is that of [`CLAIM_SUSPENSION_KEY`].
 pub fn shorten_suspension(value: Option<Stored>, at: Timestamp) -> Option<Op> {
     (decode_suspension(value)? > at.after(WRITE_DURATION_MAX * 2)).then(|| suspend_claims(at))
 }
@@ -401,7 +409,8 @@ mod tests {
         assert_eq!(apply_op(&mut store, later, op).claimed, Some(Box::new(granted)));
     }
 
-    /// The row was written, deleted, and its tombstone collected. Another writer must not bring the object back.
+    /// The row was written, deleted, and its tombstone collected. Another writer must not bring the
+    /// object back.
     #[test]
     fn proposal_expires_before_the_tombstone_of_its_row() {
         let mut store = MapStore::default();

@@ -1,9 +1,11 @@
 //! Copies a database while it is in use.
 //!
-//! Each step reads the latest state: it updates the copied rows that have changed since the last step, and adds the next
-//! ones. So the copy equals the database at the last step, and no read transaction lasts longer than a step.
+//! Each step reads the latest state: it updates the copied rows that have changed since the last
+//! step, and adds the next ones. So the copy equals the database at the last step, and no read
+//! transaction lasts longer than a step.
 //!
-//! A copy lacks the [trash](crate::trash), whose deleted data would otherwise last as long as the copy.
+//! A copy lacks the [trash](crate::trash), whose deleted data would otherwise last as long as the
+//! copy.
 
 use ::redb::{
     Builder, Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageBackend,
@@ -25,12 +27,14 @@ use super::{
     trash::is_trash_row,
 };
 
-/// Bytes of rows in a commit. It bounds the dirty pages in memory, and the copy pauses after each commit.
+/// Bytes of rows in a commit. It bounds the dirty pages in memory, and the copy pauses after each
+/// commit.
 pub(crate) const FULL_CHUNK_BYTES: usize = 1 << 20;
 
 const CHUNK_BYTES: usize = if cfg!(test) { 4 << 10 } else { FULL_CHUNK_BYTES };
 
-/// redb's page cache for the copy. Half of it takes dirty pages. Unless those of a chunk fit, redb writes many pages twice.
+/// redb's page cache for the copy. Half of it takes dirty pages. Unless those of a chunk fit, redb
+/// writes many pages twice.
 const CACHE_BYTES: usize = 4 * FULL_CHUNK_BYTES;
 
 /// The first row that is not copied yet; `None` after the last table.
@@ -38,11 +42,12 @@ type CopyCursor = Option<(Table, Vec<u8>)>;
 
 type RawRow = (Vec<u8>, Vec<u8>);
 
-/// Copies all rows into a new database on `backend`, which must be empty, and returns their number. `pause` is called
-/// between two steps, and may block. The copy is marked as one: a node that opens it lacks all later changes. It does not
-/// need the journal, whose blocks are durable by then.
+/// Copies all rows into a new database on `backend`, which must be empty, and returns their number.
+/// `pause` is called between two steps, and may block. The copy is marked as one: a node that opens
+/// it lacks all later changes. It does not need the journal, whose blocks are durable by then.
 ///
-/// Each row is verified. Damage is recorded in `db`, so that no earlier copy is removed in favour of this one.
+/// Each row is verified. Damage is recorded in `db`, so that no earlier copy is removed in favour
+/// of this one.
 ///
 /// After an error, the contents of `backend` are of no use.
 pub fn copy_database(
@@ -68,7 +73,8 @@ pub(crate) fn copy_in_chunks(
     let mut is_sound = true;
     let rows = loop {
         let mut state = last_state.take().map_or_else(|| follower.take_state(), Ok)?;
-        // Only the commit after this loop saves the allocator's state for a quick repair, because that grows with the file.
+        // Only the commit after this loop saves the allocator's state for a quick repair, because
+        // that grows with the file.
         let transaction = database.begin_write().map_err(engine_error)?;
         update_changed_rows(&transaction, &mut state, &cursor)?;
         is_sound &= copy_chunk(&transaction, &state.rows, chunk_bytes, &mut cursor)?;
@@ -100,8 +106,8 @@ pub(crate) fn copy_in_chunks(
     Ok(rows)
 }
 
-/// Verifies each row as [`copy_database`] does, but writes nothing. False after a damaged row, and if a table seems to lack
-/// rows, which a write meanwhile can also cause.
+/// Verifies each row as [`copy_database`] does, but writes nothing. False after a damaged row, and
+/// if a table seems to lack rows, which a write meanwhile can also cause.
 pub fn verify_rows(db: &Db, pause: &mut dyn FnMut()) -> Result<bool, StoreError> {
     for table in Table::ALL {
         let mut from = Some(Vec::new());
@@ -141,7 +147,8 @@ fn read_next_row(
     Ok(row.map(|(key, value)| (key.value().to_vec(), value.value().to_vec())))
 }
 
-/// Damage can hide rows from a scan without an error. [`Table::Meta`] is left out, because checkpoints change it unnoticed.
+/// Damage can hide rows from a scan without an error. [`Table::Meta`] is left out, because
+/// checkpoints change it unnoticed.
 fn check_row_counts(transaction: &WriteTransaction, source: &DbSnapshot) -> Result<(), StoreError> {
     for table in Table::ALL.into_iter().filter(|table| *table != Table::Meta) {
         let copied = transaction.open_table(table_definition(table)).map_err(engine_error)?;
@@ -163,7 +170,8 @@ fn rewind_boot_counter(database: &Database) -> Result<(), OpenError> {
     Ok(transaction.commit()?)
 }
 
-/// Marks a database as a copy. It needs no journal: the operator may want to undo the later changes.
+/// Marks a database as a copy. It needs no journal: the operator may want to undo the later
+/// changes.
 fn mark_as_copy(
     database: &Database,
     format: Format,
@@ -202,8 +210,9 @@ fn update_changed_rows(
     Ok(())
 }
 
-/// Copies the next rows, and advances the cursor. Values keep their checksums, so that damaged ones stay recognisable.
-/// Creates tables even if they have no rows. Returns whether all these rows are sound.
+/// Copies the next rows, and advances the cursor. Values keep their checksums, so that damaged ones
+/// stay recognisable. Creates tables even if they have no rows. Returns whether all these rows are
+/// sound.
 fn copy_chunk(
     transaction: &WriteTransaction,
     rows: &DbSnapshot,
@@ -233,8 +242,9 @@ fn copy_chunk(
     Ok(is_sound)
 }
 
-/// Checks that `backend` has a complete database of a known format, and marks it as a copy. Repairs a database that was not
-/// closed cleanly. Without `restored`, the database keeps its own [`RestoredRow`].
+/// Checks that `backend` has a complete database of a known format, and marks it as a copy. Repairs
+/// a database that was not closed cleanly. Without `restored`, the database keeps its own
+/// [`RestoredRow`].
 pub fn adopt_as_copy(
     backend: impl StorageBackend,
     restored: Option<&RestoredRow>,

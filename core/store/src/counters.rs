@@ -1,4 +1,5 @@
-//! Changes of counts. A count is derived from rows, so a wrong one refuses no change: it stops at zero, and is recounted.
+//! Changes of counts. A count is derived from rows, so a wrong one refuses no change: it stops at
+//! zero, and is recounted.
 
 use mews_base::id::BucketId;
 

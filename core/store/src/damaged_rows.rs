@@ -1,4 +1,5 @@
-//! The damaged rows that an open database has met. A read cannot write, so the next commit records them.
+//! The damaged rows that an open database has met. A read cannot write, so the next commit records
+//! them.
 
 use std::{
     collections::BTreeSet,
@@ -9,7 +10,8 @@ use mews_base::time::Timestamp;
 
 use crate::{Batch, Table};
 
-/// Bounds the memory to about 4 MiB. A further row counts as new at each read, which only repeats a repair.
+/// Bounds the memory to about 4 MiB. A further row counts as new at each read, which only repeats a
+/// repair.
 const KNOWN_ROWS_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -17,7 +19,8 @@ pub(crate) struct DamagedRows(Mutex<State>);
 
 #[derive(Clone, Debug, Default)]
 struct State {
-    /// Each row counts once. Otherwise, the reads of the repair of tables would restart that repair for ever.
+    /// Each row counts once. Otherwise, the reads of the repair of tables would restart that repair
+    /// for ever.
     known: BTreeSet<(Table, Vec<u8>)>,
     is_unrecorded: bool,
 }

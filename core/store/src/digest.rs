@@ -1,12 +1,13 @@
 //! Anti-entropy: how two replicas find their differences without sending the rows that they share.
 //!
-//! For each table and ring position a node keeps a [`Fingerprint`], updated in the transaction of each row's change.
-//! Replicas compare these first. Where two differ, the node that pulls cuts the position's rows into ranges and
-//! requests the ranges' fingerprints. Then it requests the hashes of the rows in ranges that differ, and at last the
-//! rows whose hashes it lacks. This is a search tree over hashes (Merkle, 1987) that is built only where it is needed.
+//! For each table and ring position a node keeps a [`Fingerprint`], updated in the transaction of
+//! each row's change. Replicas compare these first. Where two differ, the node that pulls cuts the
+//! position's rows into ranges and requests the ranges' fingerprints. Then it requests the hashes
+//! of the rows in ranges that differ, and at last the rows whose hashes it lacks. This is a search
+//! tree over hashes (Merkle, 1987) that is built only where it is needed.
 //!
-//! That search hashes every row of the position. So replicas first try to explain the difference by their
-//! [recent changes](crate::recent): see [`Changes`].
+//! That search hashes every row of the position. So replicas first try to explain the difference by
+//! their [recent changes](crate::recent): see [`Changes`].
 
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ use crate::table::{
     upload::{IntentRow, UploadRow},
 };
 
-/// The number of rows and the wrapping sum of their hashes: equal for equal sets of rows, whatever their order.
+/// The number of rows and the wrapping sum of their hashes: equal for equal sets of rows, whatever
+/// their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
     #[serde(rename = "n")]
@@ -36,7 +38,8 @@ pub struct Fingerprint {
     pub sum: RowHash,
 }
 
-/// The first 16 bytes of BLAKE3 over the length of a row's key, the key and the value, as a little-endian number.
+/// The first 16 bytes of BLAKE3 over the length of a row's key, the key and the value, as a
+/// little-endian number.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RowHash(#[serde(with = "serde_bytes")] [u8; 16]);
@@ -70,7 +73,8 @@ impl Fingerprint {
         *self = self.plus(Self { rows: 1, sum: row });
     }
 
-    /// Removes a row. A fingerprint that wraps around becomes that of no rows; the next recount finds the error.
+    /// Removes a row. A fingerprint that wraps around becomes that of no rows; the next recount
+    /// finds the error.
     pub fn subtract(&mut self, row: RowHash) {
         *self = self.minus(Self { rows: 1, sum: row });
     }
@@ -90,8 +94,8 @@ impl Fingerprint {
     }
 }
 
-/// The sharded tables that replicas compare, in the order in which they are pulled. Rows that void others come first,
-/// and referenced rows come before the rows that refer to them.
+/// The sharded tables that replicas compare, in the order in which they are pulled. Rows that void
+/// others come first, and referenced rows come before the rows that refer to them.
 pub const SHARDED_TABLES: [Table; 7] = [
     Table::Intent,
     Table::BlockRef,
@@ -129,10 +133,11 @@ pub fn fingerprint_key(table: Table, position: Position) -> [u8; 3] {
 /// An anti-entropy query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CompareQuery {
-    /// The fingerprint of each of these ranges of positions, both ends included → [`CompareResult::Fingerprints`].
-    Positions(Vec<(Table, Position, Position)>),
-    /// The fingerprint of each of these ranges of rows; a range without an end goes to the table's →
+    /// The fingerprint of each of these ranges of positions, both ends included →
     /// [`CompareResult::Fingerprints`].
+    Positions(Vec<(Table, Position, Position)>),
+    /// The fingerprint of each of these ranges of rows; a range without an end goes to the table's
+    /// → [`CompareResult::Fingerprints`].
     Ranges {
         table: Table,
         ranges: Vec<KeyRange>,
@@ -141,7 +146,8 @@ pub enum CompareQuery {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         rows: Option<u64>,
     },
-    /// Cuts the beginning of a range of rows into smaller ranges; only on the own node → [`CompareResult::Cut`].
+    /// Cuts the beginning of a range of rows into smaller ranges; only on the own node →
+    /// [`CompareResult::Cut`].
     Cut {
         table: Table,
         range: KeyRange,
@@ -161,9 +167,11 @@ pub enum CompareQuery {
         /// The answer ends with the row that reaches this size.
         bytes: usize,
     },
-    /// Whether this node has exactly these tombstones, and has removed everything that they void → [`CompareResult::Flags`].
+    /// Whether this node has exactly these tombstones, and has removed everything that they void →
+    /// [`CompareResult::Flags`].
     Forgettable(Vec<(Table, RowKey, RowHash)>),
-    /// The rows at these keys, and at most `recent` rows that this node has changed last → [`CompareResult::Changes`].
+    /// The rows at these keys, and at most `recent` rows that this node has changed last →
+    /// [`CompareResult::Changes`].
     Changes { table: Table, position: Position, keys: Vec<RowKey>, recent: usize },
     /// Rows of objects in key order, without their payloads → [`CompareResult::Objects`].
     Objects {
@@ -172,18 +180,22 @@ pub enum CompareQuery {
         /// The answer ends with the row that reaches this size.
         bytes: usize,
     },
-    /// The payloads of inline objects, given their versions and sizes → [`CompareResult::Payloads`].
+    /// The payloads of inline objects, given their versions and sizes →
+    /// [`CompareResult::Payloads`].
     Payloads { position: Position, versions: Vec<(VersionId, u64)> },
 }
 
 impl CompareQuery {
-    /// Bytes of rows in one answer to a peer at most. A full message has as much again, for the last row.
+    /// Bytes of rows in one answer to a peer at most. A full message has as much again, for the
+    /// last row.
     const BYTES_MAX: usize = 2 << 20;
 
-    /// Rows that a peer may have hashed for one answer: about a second of one core of a small board.
+    /// Rows that a peer may have hashed for one answer: about a second of one core of a small
+    /// board.
     pub const HASHED_ROWS_MAX: u64 = 1 << 19;
 
-    /// Whether the answer has at most this many rows or facts about rows, and does not grow with the table.
+    /// Whether the answer has at most this many rows or facts about rows, and does not grow with
+    /// the table.
     pub fn is_bounded(&self, rows: usize) -> bool {
         match self {
             Self::Hashes { limit, .. } => *limit <= rows,
@@ -209,8 +221,8 @@ pub type KeyRange = (RowKey, Option<RowKey>);
 /// A row's value, and the payload of an inline object.
 pub type FullRow = (RowKey, Option<serde_bytes::ByteBuf>);
 
-/// The rows of a table at a position, in two parts. If two replicas have the same `rest` for the same keys, they differ at
-/// no other key. That holds for any choice of keys.
+/// The rows of a table at a position, in two parts. If two replicas have the same `rest` for the
+/// same keys, they differ at no other key. That holds for any choice of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changes {
     /// In key order. `None` if there is no row.
@@ -229,11 +241,12 @@ impl Changes {
 pub enum CompareResult {
     /// One for each range, in order; fewer if there are too many rows.
     Fingerprints(Vec<Fingerprint>),
-    /// For each piece the first key after it (`None` at the end of an unbounded range), and its fingerprint.
+    /// For each piece the first key after it (`None` at the end of an unbounded range), and its
+    /// fingerprint.
     Cut(Vec<(Option<RowKey>, Fingerprint)>),
     Hashes(Vec<(RowKey, RowHash)>),
-    /// One for each requested key, in order, `None` for a missing row. Fewer, but at least one, if they exceed the
-    /// requested size.
+    /// One for each requested key, in order, `None` for a missing row. Fewer, but at least one, if
+    /// they exceed the requested size.
     Rows(Vec<Option<FullRow>>),
     /// One for each row or tombstone.
     Flags(Vec<bool>),
@@ -399,8 +412,8 @@ fn sum_fingerprints(
     Ok(sum)
 }
 
-/// The fingerprints of ranges of rows, computed from the rows. Stops before the range in which the total exceeds
-/// `limit` rows.
+/// The fingerprints of ranges of rows, computed from the rows. Stops before the range in which the
+/// total exceeds `limit` rows.
 fn fingerprint_ranges(
     snapshot: &dyn Snapshot,
     table: Table,
@@ -530,8 +543,9 @@ pub fn is_tombstone(table: Table, value: impl Encoded) -> Result<bool, StoreErro
     }
 }
 
-/// Whether an object was deleted so recently, by the clock of a node, that the node still needs its tombstone. `delay` is how
-/// long tombstones are kept. One that is dated further ahead than that has a wrong date, and does not count as recent.
+/// Whether an object was deleted so recently, by the clock of a node, that the node still needs its
+/// tombstone. `delay` is how long tombstones are kept. One that is dated further ahead than that
+/// has a wrong date, and does not count as recent.
 ///
 /// # Errors
 /// [`StoreError::Damaged`] for a row that does not decode.
@@ -549,7 +563,8 @@ pub fn is_recent_tombstone(
     Ok(deleted_at.after(lifetime) > now && deleted_at <= now.after(delay))
 }
 
-/// How much earlier a holder gives up a tombstone if another node collects it, because clocks differ.
+/// How much earlier a holder gives up a tombstone if another node collects it, because clocks
+/// differ.
 pub fn compute_clock_tolerance(delay: Duration) -> Duration {
     delay / 8
 }
@@ -562,7 +577,8 @@ pub(super) fn is_tombstone_obsolete(
     value: &[u8],
 ) -> Result<bool, StoreError> {
     if table == Table::Object {
-        // Without the tombstone, an earlier conditional write or change of a lock could be completed.
+        // Without the tombstone, an earlier conditional write or change of a lock could be
+        // completed.
         let is_claimed = snapshot.get(Table::Claim, row_key)?.is_some();
         if is_claimed || !key::is_version(row_key) {
             return Ok(!is_claimed);

@@ -1,4 +1,5 @@
-//! The queues of events, one for each webhook. An event is queued in the transaction that writes the object's row.
+//! The queues of events, one for each webhook. An event is queued in the transaction that writes
+//! the object's row.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,8 +11,8 @@ use crate::table::{
     names::MetaPrefix,
 };
 
-/// Events that wait for a webhook on one node at most: usually 60 MB in the database, and 250 MB with the longest keys. In
-/// the format of MinIO, the metadata of their objects adds to that.
+/// Events that wait for a webhook on one node at most: usually 60 MB in the database, and 250 MB
+/// with the longest keys. In the format of MinIO, the metadata of their objects adds to that.
 ///
 /// A webhook that is down must neither fill the disk nor stop writes, so later events are dropped.
 pub const QUEUE_MAX: u64 = 100_000;
@@ -88,7 +89,8 @@ pub(super) fn enqueue_event(
     applier.writer.put(Table::Event, row_key, &table::encode(&event))
 }
 
-/// Ends an event that was delivered. The write itself may reach this replica later, so the delivery is remembered.
+/// Ends an event that was delivered. The write itself may reach this replica later, so the delivery
+/// is remembered.
 pub(super) fn mark_delivered(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],

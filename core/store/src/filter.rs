@@ -18,7 +18,8 @@ use crate::{
     },
 };
 
-/// A page ends after this many bytes of rows: some 8,000 versions. That bounds the duration of a read, and its answer.
+/// A page ends after this many bytes of rows: some 8,000 versions. That bounds the duration of a
+/// read, and its answer.
 const PAGE_BYTES: usize = 2 << 20;
 
 /// The tables whose rows name data or uploads.

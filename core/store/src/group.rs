@@ -10,18 +10,18 @@ use mews_base::time::Instant;
 
 use super::{Batch, ObjectReply, Op};
 
-/// Batches in a transaction at most. It keeps a commit short, and so the wait of the next group: at about 20 µs a
-/// batch, 20 ms.
+/// Batches in a transaction at most. It keeps a commit short, and so the wait of the next group: at
+/// about 20 µs a batch, 20 ms.
 pub const GROUP_BATCHES_MAX: usize = 1024;
 
-/// Bytes of batches in a transaction at most. It bounds the dirty pages of one commit, which redb holds in memory.
-/// Random keys dirty a page of 4 KiB for a row of a few hundred bytes, so 4 MiB of rows dirty about 64 MiB of pages in
-/// the worst case.
+/// Bytes of batches in a transaction at most. It bounds the dirty pages of one commit, which redb
+/// holds in memory. Random keys dirty a page of 4 KiB for a row of a few hundred bytes, so 4 MiB of
+/// rows dirty about 64 MiB of pages in the worst case.
 pub const GROUP_BYTES_MAX: usize = 4 << 20;
 
-/// Changes in a transaction at most while the disk is full, unless a single batch has more. redb writes each changed
-/// page to a free one, and reuses the old one two transactions later. So three transactions of deletions must fit into
-/// the smallest reserve.
+/// Changes in a transaction at most while the disk is full, unless a single batch has more. redb
+/// writes each changed page to a free one, and reuses the old one two transactions later. So three
+/// transactions of deletions must fit into the smallest reserve.
 pub const FULL_DISK_CHANGES_MAX: usize = 256;
 
 /// Bytes of deferred blocks in a transaction, before its last one. Its record is a copy of them.

@@ -33,7 +33,8 @@ pub(super) fn find_failing_guard(
     Ok(None)
 }
 
-/// The bucket of a batch's guards. Several of them need its row, which takes longer to decode than others.
+/// The bucket of a batch's guards. Several of them need its row, which takes longer to decode than
+/// others.
 #[derive(Default)]
 struct BucketRowCache(Option<(Vec<u8>, Option<BucketRow>)>);
 
@@ -116,8 +117,8 @@ fn is_row_live(table: Table, key: &[u8], snapshot: &dyn Writer) -> Result<bool, 
         Table::Object => object::is_live(&value),
         Table::Upload => {
             let row: UploadRow = table::decode(table, &value)?;
-            // An upload closed on another node: the intent that voids its parts may arrive before the closed upload
-            // row.
+            // An upload closed on another node: the intent that voids its parts may arrive before
+            // the closed upload row.
             let (position, upload) = hook::parse_upload_key(key)?;
             let intent = read_intent(&key::intent(position, upload), snapshot)?;
             Ok(row.is_open() && !is_voided_by(Table::Part, intent))
@@ -126,7 +127,8 @@ fn is_row_live(table: Table, key: &[u8], snapshot: &dyn Writer) -> Result<bool, 
     }
 }
 
-/// Goes by the bucket's counter. While that may be wrong, the rows decide, which means reading all tombstones.
+/// Goes by the bucket's counter. While that may be wrong, the rows decide, which means reading all
+/// tombstones.
 fn is_bucket_empty(
     bucket: BucketId,
     row: Option<&BucketRow>,

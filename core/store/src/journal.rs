@@ -1,27 +1,33 @@
 //! The journal: transactions that the database's file does not contain yet.
 //!
-//! The writer appends a record with the batches of a transaction, and syncs it: one write and one flush. Only then is the
-//! transaction committed, in memory. From time to time, a *checkpoint* makes the database durable, and the journal is
-//! written from its beginning again. After a crash, the records since the last checkpoint are applied once more.
+//! The writer appends a record with the batches of a transaction, and syncs it: one write and one
+//! flush. Only then is the transaction committed, in memory. From time to time, a *checkpoint*
+//! makes the database durable, and the journal is written from its beginning again. After a crash,
+//! the records since the last checkpoint are applied once more.
 //!
-//! * Replay is deterministic, because applying depends on database and batch alone. The database has the number of the
-//!   last record that it contains, so none is applied twice.
-//! * A torn record ends the replay. An older one behind it is never taken for its successor: a run counts its records
-//!   without a gap or a repetition, and begins with a new file. Checksums include the run's random ID, so that no client
-//!   can forge a record within a payload. A newer one behind it shows that the disk has damaged the record. Damage to
-//!   the last record looks like a torn one.
-//! * The database also has the run's ID. So a start notices if the journal belongs to another database, or is missing.
-//! * Each record begins on a page of its own. So no write touches a page with a synced record, which a power failure
-//!   could damage.
-//! * A record also has the bytes of the transaction's [deferred](crate::block::deferred) blocks. A checkpoint syncs their
-//!   files first, and takes a record number without writing a record. So a journal whose records reach the database's
-//!   number has had no checkpoint, and its blocks are written again.
-//! * The new file is full of zeros. So a sync writes data alone, and no metadata of the file system.
-//! * Its length never changes, and is in the header. So a file that was cut short does not pass for a torn write.
+//! * Replay is deterministic, because applying depends on database and batch alone. The database
+//!   has the number of the last record that it contains, so none is applied twice.
+//! * A torn record ends the replay. An older one behind it is never taken for its successor: a run
+//!   counts its records without a gap or a repetition, and begins with a new file. Checksums
+//!   include the run's random ID, so that no client can forge a record within a payload. A newer
+//!   one behind it shows that the disk has damaged the record. Damage to the last record looks like
+//!   a torn one.
+//! * The database also has the run's ID. So a start notices if the journal belongs to another
+//!   database, or is missing.
+//! * Each record begins on a page of its own. So no write touches a page with a synced record,
+//!   which a power failure could damage.
+//! * A record also has the bytes of the transaction's [deferred](crate::block::deferred) blocks. A
+//!   checkpoint syncs their files first, and takes a record number without writing a record. So a
+//!   journal whose records reach the database's number has had no checkpoint, and its blocks are
+//!   written again.
+//! * The new file is full of zeros. So a sync writes data alone, and no metadata of the file
+//!   system.
+//! * Its length never changes, and is in the header. So a file that was cut short does not pass for
+//!   a torn write.
 //!
-//! With `metadata_fsync = false`, the journal is synced each second, not after each record. So it survives the death of the
-//! process in the operating system's cache. After a power failure, the last records may be missing, and the header tells
-//! that.
+//! With `metadata_fsync = false`, the journal is synced each second, not after each record. So it
+//! survives the death of the process in the operating system's cache. After a power failure, the
+//! last records may be missing, and the header tells that.
 
 use std::io;
 
@@ -34,14 +40,15 @@ use crate::block::{
     encoding::{BLOCK_MAX, verify_block},
 };
 
-/// The beginning of a journal: name and number of the format. The run's ID follows, and the [`SyncPolicy`].
+/// The beginning of a journal: name and number of the format. The run's ID follows, and the
+/// [`SyncPolicy`].
 const HEADER_V3: &str = "mews-journal 3 ";
 
 /// The second format: the same, but its records have no blocks.
 const HEADER_V2: &str = "mews-journal 2 ";
 
-/// The first format: only for `metadata_fsync = false`, with records one after another. The ID of the machine's boot
-/// follows.
+/// The first format: only for `metadata_fsync = false`, with records one after another. The ID of
+/// the machine's boot follows.
 const HEADER_V1: &str = "mews-journal 1 ";
 
 /// Begins the second line of the header, with the file's length. Journals from before 0.6.0 lack
@@ -85,7 +92,8 @@ pub fn empty_journal(run: &RunId, syncs: SyncPolicy<'_>, bytes: usize) -> Vec<u8
 /// The contents of a journal after an unclean shutdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredJournal<'a> {
-    /// Whether the last records may be missing, because the machine may have been down before their sync.
+    /// Whether the last records may be missing, because the machine may have been down before their
+    /// sync.
     pub may_be_truncated: bool,
     /// Whether the file is shorter than it was created, so that synced records may be missing.
     pub is_cut_short: bool,
@@ -154,12 +162,14 @@ fn parse_length(bytes: &[u8]) -> Option<usize> {
 const RECORD_HEAD_LEN: usize = 4 + 8 + CHECKSUM_LEN;
 const CHECKSUM_LEN: usize = 16;
 
-/// The head of a block in a record: its hash, whether it is compressed, and the length of its bytes.
+/// The head of a block in a record: its hash, whether it is compressed, and the length of its
+/// bytes.
 const BLOCK_HEAD_LEN: usize = 32 + 1 + 4;
 
 pub(super) const FIRST_RECORD_OFFSET: u64 = PAGE_BYTES as u64;
 
-/// Encodes a record, with zeros up to the end of its last page. Its body has the batches in CBOR, and then the blocks.
+/// Encodes a record, with zeros up to the end of its last page. Its body has the batches in CBOR,
+/// and then the blocks.
 pub(super) fn encode_record(
     run: &RunId,
     number: u64,
@@ -197,8 +207,8 @@ fn record_checksum(run: &[u8], number: u64, body: &[u8]) -> [u8; CHECKSUM_LEN] {
     sum
 }
 
-/// The records of a journal, up to the first that is incomplete or out of sequence. After a crash, only older records or
-/// garbage can follow it.
+/// The records of a journal, up to the first that is incomplete or out of sequence. After a crash,
+/// only older records or garbage can follow it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalRecords<'a> {
     /// Empty in the first format.
@@ -210,7 +220,8 @@ pub struct JournalRecords<'a> {
 }
 
 impl<'a> JournalRecords<'a> {
-    /// The record at the beginning of these bytes: its number, which must pass the filter, and its body.
+    /// The record at the beginning of these bytes: its number, which must pass the filter, and its
+    /// body.
     fn parse_record(
         &self,
         bytes: &'a [u8],
@@ -223,8 +234,8 @@ impl<'a> JournalRecords<'a> {
         (record_checksum(&self.run, number, body) == head[12..]).then_some((number, body))
     }
 
-    /// Whether a later record than this one remains behind the end. Only damage explains that, because a record is written
-    /// after its predecessor. The first format does not allow to tell.
+    /// Whether a later record than this one remains behind the end. Only damage explains that,
+    /// because a record is written after its predecessor. The first format does not allow to tell.
     pub(super) fn has_record_after(&self, last: u64) -> bool {
         let mut blocks = (0..self.bytes.len()).step_by(self.alignment).map(|at| &self.bytes[at..]);
         self.alignment == PAGE_BYTES
@@ -233,7 +244,8 @@ impl<'a> JournalRecords<'a> {
 }
 
 impl<'a> Iterator for JournalRecords<'a> {
-    /// The record's number and contents. An error if it is whole, but this release cannot decode it.
+    /// The record's number and contents. An error if it is whole, but this release cannot decode
+    /// it.
     type Item = (u64, io::Result<JournalRecord<'a>>);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -285,7 +297,8 @@ fn take_block<'a>(bytes: &mut &'a [u8]) -> Option<(Hash, BlockEncoding, &'a [u8]
 }
 
 fn decode_record(mut body: &[u8]) -> io::Result<JournalRecord<'_>> {
-    // `&mut` as everywhere: for another type of reader, all of the decoder would be in the program twice.
+    // `&mut` as everywhere: for another type of reader, all of the decoder would be in the program
+    // twice.
     let batches: Vec<(Batch, Option<Hash>)> =
         ciborium::from_reader(&mut body).map_err(io::Error::other)?;
     let stored = |(batch, stored)| Batch { stored, ..batch };

@@ -1,9 +1,9 @@
-//! Hooks that keep old data on a node whose site may lag behind another zone. `job::keep` decides when they run, and
-//! releases or restores the data.
+//! Hooks that keep old data on a node whose site may lag behind another zone. `job::keep` decides
+//! when they run, and releases or restores the data.
 //!
-//! Replicated rows change as on any other node. The old object rows, block lists and manifests are copied to
-//! [`Table::Meta`], where no client, repair or anti-entropy finds them. A block without references gets a row there
-//! that stops its deletion.
+//! Replicated rows change as on any other node. The old object rows, block lists and manifests are
+//! copied to [`Table::Meta`], where no client, repair or anti-entropy finds them. A block without
+//! references gets a row there that stops its deletion.
 
 use mews_base::id::{Hash, Position};
 use serde::{Deserialize, Serialize};
@@ -31,13 +31,16 @@ pub const BLOCK_PREFIX: &[u8] = MetaPrefix::KeptBlock.bytes();
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeepSwitch {
-    /// Counts the rounds in which the site has caught up. It dates kept data, because clocks may be wrong.
+    /// Counts the rounds in which the site has caught up. It dates kept data, because clocks may be
+    /// wrong.
     #[serde(rename = "g")]
     pub generation: u64,
-    /// Counts the losses of nodes. Objects from before the last one stay until the operator decides.
+    /// Counts the losses of nodes. Objects from before the last one stay until the operator
+    /// decides.
     #[serde(rename = "l")]
     pub losses: u64,
-    /// False once the site cannot lag any more. The objects that are kept by then still need their lists and blocks.
+    /// False once the site cannot lag any more. The objects that are kept by then still need their
+    /// lists and blocks.
     #[serde(rename = "o")]
     pub keeps_objects: bool,
 }
@@ -108,7 +111,8 @@ fn read_switch(writer: &dyn Writer) -> Result<Option<KeepSwitch>, StoreError> {
     read_sound(writer, Table::Meta, SWITCH_KEY)
 }
 
-/// Runs when `after` has replaced the object row `before`, and before the payload of that one is dropped.
+/// Runs when `after` has replaced the object row `before`, and before the payload of that one is
+/// dropped.
 pub(super) fn keep_object(
     writer: &mut dyn Writer,
     (position, row_key): (Position, &[u8]),

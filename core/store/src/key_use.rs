@@ -1,8 +1,8 @@
 //! Records which encryption keys of the cluster the rows of this node need.
 //!
-//! Each such key has a row in [`Table::Meta`]. A transaction that stores an encrypted object or upload creates it. Only a
-//! pass over all rows can remove it (`job::repair::objects`): the pass sets the value to false, and every use sets it to
-//! true again. So a key in use always has a row.
+//! Each such key has a row in [`Table::Meta`]. A transaction that stores an encrypted object or
+//! upload creates it. Only a pass over all rows can remove it (`job::repair::objects`): the pass
+//! sets the value to false, and every use sets it to true again. So a key in use always has a row.
 
 use super::{Snapshot, StoreError, Table, Writer};
 use crate::table::{

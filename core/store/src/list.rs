@@ -1,7 +1,7 @@
 //! One page of a bucket's listing, merged over its index shards in key order.
 //!
-//! Each shard has one cursor, and the smallest head is next. Keys under a common prefix are skipped with a seek. Memory
-//! is one head for each shard, and the page.
+//! Each shard has one cursor, and the smallest head is next. Keys under a common prefix are skipped
+//! with a seek. Memory is one head for each shard, and the page.
 
 use std::{
     cmp::Reverse,
@@ -75,8 +75,8 @@ pub(super) fn list_page(plan: &ListQuery, snapshot: &dyn Snapshot) -> Result<Lis
     Ok(listing)
 }
 
-/// An S3 key as it appears in a row key, after the shard's prefix. If an id follows, it is escaped, here without its end
-/// mark.
+/// An S3 key as it appears in a row key, after the shard's prefix. If an id follows, it is escaped,
+/// here without its end mark.
 fn encode_key(plan: &ListQuery, key: &[u8]) -> Vec<u8> {
     if plan.has_ids() { key::escape_prefix(key) } else { key.to_vec() }
 }
@@ -108,8 +108,8 @@ fn next_key(mut key: Vec<u8>) -> Vec<u8> {
     key
 }
 
-/// The next row of a shard: a live one, unless the listing is to be merged with others. Ordered by key, and uploads of
-/// one key by id.
+/// The next row of a shard: a live one, unless the listing is to be merged with others. Ordered by
+/// key, and uploads of one key by id.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ShardHead {
     key: Vec<u8>,
@@ -131,8 +131,8 @@ impl ShardHead {
     }
 }
 
-/// An empty object in place of a damaged row. Without it, a client that mirrors the bucket would take the object for
-/// deleted. The row of any other replica is later and wins.
+/// An empty object in place of a damaged row. Without it, a client that mirrors the bucket would
+/// take the object for deleted. The row of any other replica is later and wins.
 pub fn placeholder_row() -> Vec<u8> {
     let version = VersionId::default();
     table::encode(&ObjectRow::new(version, Content::Inline(Meta::default())))
@@ -179,8 +179,8 @@ impl<'a> ShardMerger<'a> {
     fn read_next_head(&mut self, shard: usize) -> Result<Option<ShardHead>, StoreError> {
         let plan = self.plan;
         let table = self.plan.table;
-        // Other replicas' pages need deletions for the merge, but not under a common prefix, which only live rows
-        // prove.
+        // Other replicas' pages need deletions for the merge, but not under a common prefix, which
+        // only live rows prove.
         let lists_tombstone = |key: &[u8]| plan.merged && plan.common_prefix(key).is_none();
         let cursor = &mut self.shards[shard].cursor;
         while cursor.advance()? {
@@ -212,7 +212,8 @@ impl<'a> ShardMerger<'a> {
         Ok(None)
     }
 
-    /// Takes the smallest head, which is that of `shard`, and puts the shard's next one in its place.
+    /// Takes the smallest head, which is that of `shard`, and puts the shard's next one in its
+    /// place.
     fn pop_head(&mut self, shard: usize) -> Result<ShardHead, StoreError> {
         let next = self.read_next_head(shard)?;
         let mut smallest = self.heads.peek_mut().expect("the shard has a head");
@@ -223,8 +224,8 @@ impl<'a> ShardMerger<'a> {
         })
     }
 
-    /// Moves every shard past the keys that begin with `prefix`, as the smallest head does. Returns the witnesses of
-    /// the prefix, if requested.
+    /// Moves every shard past the keys that begin with `prefix`, as the smallest head does. Returns
+    /// the witnesses of the prefix, if requested.
     fn skip_prefix(&mut self, prefix: &[u8]) -> Result<Vec<Witness>, StoreError> {
         let mut witnesses = Vec::new();
         let mut matching_shards = Vec::new();

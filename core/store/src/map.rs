@@ -1,6 +1,7 @@
 //! The tables in memory: the simplest [`Writer`], for tests.
 //!
-//! Values have no checksums, and are kept [as on the wire](Stored::as_wire). So a test damages a row by emptying it.
+//! Values have no checksums, and are kept [as on the wire](Stored::as_wire). So a test damages a
+//! row by emptying it.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map},

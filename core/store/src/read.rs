@@ -22,8 +22,8 @@ pub fn answer_read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, Store
         Read::Get(keys) => {
             let values = keys.iter().map(|(table, key)| {
                 let value = snapshot.get(*table, key)?;
-                // Fail for replicated tables, so that another node answers. Local rows exist only here: readers do
-                // without them.
+                // Fail for replicated tables, so that another node answers. Local rows exist only
+                // here: readers do without them.
                 let replicated = SHARDED_TABLES.contains(table)
                     || FULL_COPY_TABLES.contains(table)
                     || *table == Table::Ballot;
@@ -61,14 +61,15 @@ pub fn answer_read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, Store
     }
 }
 
-/// Whether any block has a reference count. Then a data directory without its marker has lost blocks. See
+/// Whether any block has a reference count. Then a data directory without its marker has lost
+/// blocks. See
 /// [`BlockStoreOptions::used_before`](crate::block::files::BlockStoreOptions::used_before).
 pub fn has_block_counts(snapshot: &dyn Snapshot) -> Result<bool, StoreError> {
     snapshot.cursor(Table::BlockCount, &[], None)?.advance()
 }
 
-/// Whether a file of this block came from an acknowledged write, or has been verified: the block has references, and no
-/// fetch of it is queued or has failed.
+/// Whether a file of this block came from an acknowledged write, or has been verified: the block
+/// has references, and no fetch of it is queued or has failed.
 pub fn has_accepted_block(snapshot: &dyn Snapshot, block: Hash) -> Result<bool, StoreError> {
     let row_key = key::block_count(block);
     let count = read_sound::<BlockCountRow>(snapshot, Table::BlockCount, &row_key)?;
@@ -150,8 +151,8 @@ fn read_first_blocks(
     Ok(rows)
 }
 
-/// The layout version up to which the database has all rows of its node; 0 before the first sync. See
-/// [`SYNCED_LAYOUT_KEY`](super::SYNCED_LAYOUT_KEY).
+/// The layout version up to which the database has all rows of its node; 0 before the first sync.
+/// See [`SYNCED_LAYOUT_KEY`](super::SYNCED_LAYOUT_KEY).
 pub fn read_synced_layout(snapshot: &dyn Snapshot) -> Result<u64, StoreError> {
     let Some(value) = snapshot.get(Table::Meta, super::SYNCED_LAYOUT_KEY)? else { return Ok(0) };
     let Stored::Sound(value) = value else { return Ok(super::ROWS_LOST) };
@@ -183,7 +184,8 @@ pub(super) fn read_sound<R: table::Decode>(
     table::decode_optional(table, value.and_then(Stored::sound))
 }
 
-/// A count; the default if there is no row. `None` if the row is damaged, and a repair has to rebuild it.
+/// A count; the default if there is no row. `None` if the row is damaged, and a repair has to
+/// rebuild it.
 pub(super) fn read_count<R: table::Decode + Default>(
     snapshot: &dyn Snapshot,
     table: Table,

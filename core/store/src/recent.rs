@@ -1,7 +1,7 @@
 //! The keys of recently changed rows, which tell anti-entropy where to look first.
 //!
-//! They are only hints, kept in memory. A missing key costs a full comparison, and a needless one, such as that of an
-//! aborted transaction, costs a read.
+//! They are only hints, kept in memory. A missing key costs a full comparison, and a needless one,
+//! such as that of an aborted transaction, costs a read.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,7 +1,7 @@
 //! Recomputes counters and fingerprints from the rows of one snapshot, and returns the differences.
 //!
-//! A difference stays right while rows change, because every change adds to the current count. So it can be applied
-//! later, in a transaction of its own.
+//! A difference stays right while rows change, because every change adds to the current count. So
+//! it can be applied later, in a transaction of its own.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,8 @@ use crate::table::{
 /// Which counts to check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecountQuery {
-    /// The references of the first `limit` blocks in [`Table::BlockRef`] and [`Table::BlockCount`] from this key on.
+    /// The references of the first `limit` blocks in [`Table::BlockRef`] and [`Table::BlockCount`]
+    /// from this key on.
     Blocks {
         #[serde(with = "serde_bytes")]
         from: Vec<u8>,

@@ -1,8 +1,10 @@
-//! The tables in redb, over a backend that the shell injects: a file, or the simulator's faulty disk.
+//! The tables in redb, over a backend that the shell injects: a file, or the simulator's faulty
+//! disk.
 //!
-//! A durable commit saves the allocator's state ("quick repair"). So reopening after a kill takes milliseconds at any
-//! size, as measured. That costs two flushes, and 170 KiB for the smallest change. So a daemon's commits are durable by
-//! their [journal](super::journal), and redb's only at a checkpoint. Without a journal, as in a start, each commit is one.
+//! A durable commit saves the allocator's state ("quick repair"). So reopening after a kill takes
+//! milliseconds at any size, as measured. That costs two flushes, and 170 KiB for the smallest
+//! change. So a daemon's commits are durable by their [journal](super::journal), and redb's only at
+//! a checkpoint. Without a journal, as in a start, each commit is one.
 
 mod changes;
 mod checksum;
@@ -67,8 +69,8 @@ pub struct Db {
     format: Format,
     delays: DeletionDelays,
     boot: u64,
-    /// The snapshot of the last commit, once it was requested. Opening a snapshot and its tables costs more than a read
-    /// from it.
+    /// The snapshot of the last commit, once it was requested. Opening a snapshot and its tables
+    /// costs more than a read from it.
     shared_snapshot: Mutex<Option<Arc<DbSnapshot>>>,
     /// Locked for the whole of each commit, so that journal and database have the same order.
     journal: Mutex<Option<Journal>>,
@@ -84,11 +86,12 @@ pub struct Db {
 }
 
 impl Db {
-    /// Opens the database on `backend`, or creates it if the backend is empty, and increments the boot counter. A database
-    /// of an earlier [format](Self::format) keeps it until [`Db::migrate`]. An interrupted migration is finished.
+    /// Opens the database on `backend`, or creates it if the backend is empty, and increments the
+    /// boot counter. A database of an earlier [format](Self::format) keeps it until
+    /// [`Db::migrate`]. An interrupted migration is finished.
     ///
-    /// `cache_bytes` bounds redb's own page cache; everything else in memory is small. A database that is refused is
-    /// left as it was.
+    /// `cache_bytes` bounds redb's own page cache; everything else in memory is small. A database
+    /// that is refused is left as it was.
     pub fn open(
         backend: impl StorageBackend,
         cache_bytes: usize,
@@ -184,8 +187,9 @@ impl Db {
         Ok(())
     }
 
-    /// Advances the boot counter past `last_boot`, the last start that the node remembers outside of the database: the
-    /// database was restored from an older state. With `incomplete`, also records that it has lost rows.
+    /// Advances the boot counter past `last_boot`, the last start that the node remembers outside
+    /// of the database: the database was restored from an older state. With `incomplete`, also
+    /// records that it has lost rows.
     pub fn advance_boot_past(
         &mut self,
         last_boot: u64,
@@ -209,8 +213,8 @@ impl Db {
         Ok(())
     }
 
-    /// The state as of the last commit. Later commits do not change it. As long as it exists, redb cannot reuse its
-    /// pages.
+    /// The state as of the last commit. Later commits do not change it. As long as it exists, redb
+    /// cannot reuse its pages.
     pub fn snapshot(&self) -> Result<DbSnapshot, StoreError> {
         Ok(DbSnapshot::new(self.damage.guard_read(|| self.database.begin_read())?, self))
     }
@@ -226,13 +230,13 @@ impl Db {
         Ok(snapshot)
     }
 
-    /// Applies these batches in order, in one transaction, and commits it durably. Returns an outcome for each batch. A
-    /// refused or damaged batch changes nothing and does not affect the others. No reader sees the changes before they
-    /// are durable.
+    /// Applies these batches in order, in one transaction, and commits it durably. Returns an
+    /// outcome for each batch. A refused or damaged batch changes nothing and does not affect the
+    /// others. No reader sees the changes before they are durable.
     ///
     /// # Errors
-    /// [`StoreError::Engine`]: the disk failed. Either all of the batches are in the database or none, and only
-    /// reopening tells which. The process must not write any more.
+    /// [`StoreError::Engine`]: the disk failed. Either all of the batches are in the database or
+    /// none, and only reopening tells which. The process must not write any more.
     pub fn commit(
         &self,
         batches: &[Batch],
@@ -240,7 +244,8 @@ impl Db {
         self.commit_with_blocks(batches, &[])
     }
 
-    /// Like [`Db::commit`], and makes these blocks durable too, whatever the outcomes. They must be pinned.
+    /// Like [`Db::commit`], and makes these blocks durable too, whatever the outcomes. They must be
+    /// pinned.
     ///
     /// # Errors
     /// As [`Db::commit`].
@@ -270,16 +275,16 @@ impl Db {
                 self.prepare_commit(journal.as_mut(), &applied, blocks, transaction)
             })
         };
-        // The record comes first, so that the last batch of a repair sees all damage met until now. Only a damaged page
-        // can fail a batch of the record, and such a page is reported anyway.
+        // The record comes first, so that the last batch of a repair sees all damage met until now.
+        // Only a damaged page can fail a batch of the record, and such a page is reported anyway.
         if let Some(record) = self.damage.rows.take_record() {
             commit(&record, &[], &mut |_| false)?;
         }
         commit(batches, blocks, is_last)
     }
 
-    /// Applies the batches in one transaction, and commits it if that has changed anything, or `is_forced`. `prepare` is
-    /// called before the commit, which does not happen after an error.
+    /// Applies the batches in one transaction, and commits it if that has changed anything, or
+    /// `is_forced`. `prepare` is called before the commit, which does not happen after an error.
     fn apply_and_commit(
         &self,
         batches: &[Batch],
@@ -290,8 +295,8 @@ impl Db {
             &[Result<Outcome, StoreError>],
         ) -> Result<(), StoreError>,
     ) -> Result<Vec<Result<Outcome, StoreError>>, StoreError> {
-        // A batch that fails leaves a part of itself in the transaction. So the transaction is aborted and repeated
-        // without it, which is expensive, and as rare as a damaged row.
+        // A batch that fails leaves a part of itself in the transaction. So the transaction is
+        // aborted and repeated without it, which is expensive, and as rare as a damaged row.
         let mut damaged: BTreeMap<usize, StoreError> = BTreeMap::new();
         self.damage.guard_transaction(|| {
             loop {
@@ -326,7 +331,8 @@ impl Db {
         })
     }
 
-    /// Runs before the outcomes are returned, because a client must be able to read an acknowledged commit.
+    /// Runs before the outcomes are returned, because a client must be able to read an acknowledged
+    /// commit.
     fn drop_shared_snapshot(&self) {
         let mut latest = self.shared_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
         drop(latest.take());
@@ -370,8 +376,8 @@ impl std::fmt::Debug for Db {
     }
 }
 
-/// Opens a database, and turns panics into errors. redb trusts the pages of a file that was closed cleanly, so damage
-/// on disk may make it panic.
+/// Opens a database, and turns panics into errors. redb trusts the pages of a file that was closed
+/// cleanly, so damage on disk may make it panic.
 pub(super) fn catch_redb_panic<T>(
     open: impl FnOnce() -> Result<T, OpenError>,
 ) -> Result<T, OpenError> {
@@ -383,8 +389,9 @@ pub(crate) fn disk_error(error: impl Into<std::io::Error>) -> OpenError {
     OpenError::Disk(error.into().to_string())
 }
 
-/// Whether a crash has interrupted redb's creation of the file. redb writes its header without the magic number first,
-/// and the magic number last. Until then the file has nothing else, and redb would refuse it for ever.
+/// Whether a crash has interrupted redb's creation of the file. redb writes its header without the
+/// magic number first, and the magic number last. Until then the file has nothing else, and redb
+/// would refuse it for ever.
 fn is_half_created(backend: &impl StorageBackend) -> std::io::Result<bool> {
     /// The header of redb's format: all that a creation writes.
     const HEADER: usize = 512;
@@ -414,7 +421,8 @@ fn is_header_erased(backend: &impl StorageBackend) -> std::io::Result<bool> {
     Ok(sector == [0; 512])
 }
 
-/// Checks the format marker and increments the boot counter. In an empty database, creates marker and tables.
+/// Checks the format marker and increments the boot counter. In an empty database, creates marker
+/// and tables.
 fn increment_boot_counter(database: &Database) -> Result<(Format, u64), OpenError> {
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);

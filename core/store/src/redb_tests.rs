@@ -315,7 +315,8 @@ fn newer_database_format_is_refused() {
     assert!(error.to_string().contains("Use the newer version"), "{error}");
 }
 
-/// Flips a bit in each occurrence of these bytes in the file, because redb keeps old copies of pages.
+/// Flips a bit in each occurrence of these bytes in the file, because redb keeps old copies of
+/// pages.
 fn flip_bits(disk: &TestDisk, text: &[u8]) {
     let mut bytes = disk.lock_state();
     let found = bytes.0.windows(text.len()).enumerate().filter(|(_, bytes)| *bytes == text);

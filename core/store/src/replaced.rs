@@ -1,9 +1,10 @@
 //! Recently replaced object versions.
 //!
-//! A reader may write a version back to this node before the writer's own message arrives. If a later version has
-//! replaced it by then, the writer must be told: clients may have seen the version, so it must not be written again
-//! over the later one. Messages do not outlive their connection, and writers distrust late answers. So this set is kept in
-//! memory for a while, and begins empty with each process.
+//! A reader may write a version back to this node before the writer's own message arrives. If a
+//! later version has replaced it by then, the writer must be told: clients may have seen the
+//! version, so it must not be written again over the later one. Messages do not outlive their
+//! connection, and writers distrust late answers. So this set is kept in memory for a while, and
+//! begins empty with each process.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -15,11 +16,12 @@ use mews_base::{
     time::Timestamp,
 };
 
-/// Bounds the memory to some 2 MiB: the versions of [`VERSION_RETENTION`] at 3,000 overwrites a second. Beyond that rate,
-/// a superseded writer may not learn whether its version had been seen.
+/// Bounds the memory to some 2 MiB: the versions of [`VERSION_RETENTION`] at 3,000 overwrites a
+/// second. Beyond that rate, a superseded writer may not learn whether its version had been seen.
 const REMEMBERED_VERSIONS_MAX: usize = 1 << 16;
 
-/// How long a version is remembered at least, if there is room: longer than a writer trusts an answer.
+/// How long a version is remembered at least, if there is room: longer than a writer trusts an
+/// answer.
 pub const VERSION_RETENTION: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default)]
@@ -47,7 +49,8 @@ impl ReplacedVersions {
         }
     }
 
-    /// Whether this version was stored here before it was replaced. `None` if it may have been evicted.
+    /// Whether this version was stored here before it was replaced. `None` if it may have been
+    /// evicted.
     pub(super) fn was_replaced(
         &self,
         at: Timestamp,
@@ -63,8 +66,8 @@ impl ReplacedVersions {
     }
 }
 
-/// A hash that identifies a version of an object. It includes the key, because one DeleteObjects gives many objects the
-/// same version.
+/// A hash that identifies a version of an object. It includes the key, because one DeleteObjects
+/// gives many objects the same version.
 fn version_hash(row_key: &[u8], version: VersionId) -> u64 {
     let Hash(hash) = Hash::of(&[&version.0, row_key].concat());
     let mut prefix = [0; 8];

@@ -1,5 +1,5 @@
-//! Reserves space on the database's disk. Deletes write rows too, so without a reserve a full disk could not be
-//! emptied.
+//! Reserves space on the database's disk. Deletes write rows too, so without a reserve a full disk
+//! could not be emptied.
 
 use std::sync::{
     Arc,
@@ -21,7 +21,8 @@ use crate::{
     },
 };
 
-/// The most that a [checkpoint](crate::redb::Db::checkpoint) has to write: 4096 changes with 20 KiB of pages each.
+/// The most that a [checkpoint](crate::redb::Db::checkpoint) has to write: 4096 changes with 20 KiB
+/// of pages each.
 const CHECKPOINT_BYTES: u64 = 80 << 20;
 
 /// The space that stays free for deletes. Checked once for each batch that stores data.
@@ -37,7 +38,8 @@ pub struct SpaceReserve {
 }
 
 impl SpaceReserve {
-    /// Reserves `reserved_bytes` on the file system of `dir`; by default as much as [`Space::reserved_bytes`] says.
+    /// Reserves `reserved_bytes` on the file system of `dir`; by default as much as
+    /// [`Space::reserved_bytes`] says.
     pub fn new(disk: Arc<dyn Disk>, dir: &str, reserved_bytes: Option<u64>) -> Self {
         let (free_page_bytes, file_bytes) = Default::default();
         let refusals = Arc::new(RefusalWatch::new(dir));
@@ -55,19 +57,22 @@ impl SpaceReserve {
         Ok(if self.refusals.is_refusing() { 0 } else { space.usable_bytes(self.reserved_bytes) })
     }
 
-    /// Sets the bytes that the database's file has on the disk, and how many of them are `used`. To be measured
-    /// regularly while the file system is [full](Self::is_disk_full), because deletions free more.
+    /// Sets the bytes that the database's file has on the disk, and how many of them are `used`. To
+    /// be measured regularly while the file system is [full](Self::is_disk_full), because deletions
+    /// free more.
     pub fn set_file_usage(&self, file: u64, used: u64) {
         self.file_bytes.store(file, Relaxed);
         self.free_page_bytes.store(file.saturating_sub(used), Relaxed);
     }
 
-    /// Whether the file system has nothing free but the reserve. Ignores free pages inside the database.
+    /// Whether the file system has nothing free but the reserve. Ignores free pages inside the
+    /// database.
     pub fn is_disk_full(&self) -> Result<bool, DiskError> {
         Ok(self.measure_usable_bytes()? == 0)
     }
 
-    /// Whether the next checkpoint may need the reserve, because the file system does not count its pages yet.
+    /// Whether the next checkpoint may need the reserve, because the file system does not count its
+    /// pages yet.
     pub fn is_disk_nearly_full(&self) -> Result<bool, DiskError> {
         Ok(self.measure_usable_bytes()? < CHECKPOINT_BYTES)
     }
@@ -77,8 +82,8 @@ impl SpaceReserve {
         let space = self.disk.space(&self.dir)?;
         let free = self.free_page_bytes.load(Relaxed);
         let reusable = if space.available < space.reserve_floor(self.reserved_bytes) {
-            // The file cannot grow. So only stretches of four free pages count, which the largest row needs: as many as
-            // there are if free pages are anywhere.
+            // The file cannot grow. So only stretches of four free pages count, which the largest
+            // row needs: as many as there are if free pages are anywhere.
             let file = self.file_bytes.load(Relaxed).max(1);
             (0..3).fold(free, |bytes, _| mul_div(bytes, free, file))
         } else {
@@ -89,11 +94,13 @@ impl SpaceReserve {
         Ok(Space { available: available.min(space.total), ..space })
     }
 
-    /// Checks that the batch may be committed, and subtracts its estimated size from the free pages.
+    /// Checks that the batch may be committed, and subtracts its estimated size from the free
+    /// pages.
     ///
     /// # Errors
-    /// [`PeerError::MetadataFull`] if only the reserve is left and the batch would store data, or if only its last part
-    /// is left and the batch would add tombstones. [`PeerError::Disk`] if the file system does not report its space.
+    /// [`PeerError::MetadataFull`] if only the reserve is left and the batch would store data, or
+    /// if only its last part is left and the batch would add tombstones. [`PeerError::Disk`] if the
+    /// file system does not report its space.
     pub fn admit(&self, batch: &Batch) -> Result<(), PeerError> {
         let stores = batch.ops.iter().any(stores_data);
         if stores || batch.ops.iter().any(may_add_tombstone) {
@@ -113,8 +120,8 @@ impl SpaceReserve {
     }
 }
 
-/// Bytes that a change uses in the database at most, with few exceptions: pages are at least half full, and hooks write
-/// small rows.
+/// Bytes that a change uses in the database at most, with few exceptions: pages are at least half
+/// full, and hooks write small rows.
 fn estimate_op_bytes(op: &Op) -> u64 {
     const HOOK_ROW_BYTES: u64 = 1 << 10;
     let Op::Merge { value, inline, .. } = op else { return HOOK_ROW_BYTES };
@@ -127,8 +134,8 @@ fn mul_div(bytes: u64, part: u64, whole: u64) -> u64 {
     u64::try_from(scaled).unwrap_or(bytes)
 }
 
-/// Whether a change may leave the tombstone of an object or upload, which frees space only once it is collected, or an
-/// event, which waits for its delivery.
+/// Whether a change may leave the tombstone of an object or upload, which frees space only once it
+/// is collected, or an event, which waits for its delivery.
 fn may_add_tombstone(op: &Op) -> bool {
     matches!(
         op,
@@ -137,7 +144,8 @@ fn may_add_tombstone(op: &Op) -> bool {
     )
 }
 
-/// Whether a change stores data, and is no step of a deletion. The transaction refuses rows that do not decode.
+/// Whether a change stores data, and is no step of a deletion. The transaction refuses rows that do
+/// not decode.
 fn stores_data(op: &Op) -> bool {
     if let Op::Claim { proposal: Some(found), .. } = op {
         return object::is_live(&found.row).unwrap_or(false);
@@ -150,7 +158,8 @@ fn stores_data(op: &Op) -> bool {
         Table::Intent => table::decode::<IntentRow>(*table, value)
             .is_ok_and(|row| matches!(row, IntentRow::Writing { .. })),
         Table::Part | Table::Manifest | Table::BlockList => true,
-        // Other rows are small, and some are needed to free space: a deleted bucket, a revoked access key.
+        // Other rows are small, and some are needed to free space: a deleted bucket, a revoked
+        // access key.
         _ => false,
     }
 }

@@ -5,7 +5,8 @@ use mews_base::id::BucketId;
 use super::{Op, StoreError, Table, Writer};
 use crate::table::{access::BucketRow, key, reshard::unfinished_key};
 
-/// Runs after a bucket row was merged. Keeps the list of unfinished moves, so that their job need not read all buckets.
+/// Runs after a bucket row was merged. Keeps the list of unfinished moves, so that their job need
+/// not read all buckets.
 pub(super) fn track_unfinished(
     writer: &mut dyn Writer,
     id: &[u8],

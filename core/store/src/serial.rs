@@ -1,4 +1,5 @@
-//! Encodes bytes inside lists and pairs as CBOR byte strings. Serde would encode them as lists of numbers.
+//! Encodes bytes inside lists and pairs as CBOR byte strings. Serde would encode them as lists of
+//! numbers.
 
 use serde::{Deserialize, Deserializer, Serializer};
 use serde_bytes::{ByteBuf, Bytes as Slice};

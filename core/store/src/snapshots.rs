@@ -1,7 +1,8 @@
 //! The rows in [`Table::Meta`] about snapshots of the database.
 //!
-//! No clock decides which blocks a snapshot can refer to. The *epoch* is a counter that rises before and after each
-//! snapshot. A block's count has the epochs of its first reference and of the drop of its last one.
+//! No clock decides which blocks a snapshot can refer to. The *epoch* is a counter that rises
+//! before and after each snapshot. A block's count has the epochs of its first reference and of the
+//! drop of its last one.
 
 use mews_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -16,9 +17,9 @@ use crate::{
 /// The key of the epoch, a `u64`. It is missing until the first snapshot that holds blocks.
 pub const EPOCH_KEY: &[u8] = MetaKey::SnapshotEpoch.bytes();
 
-/// The key of the snapshots that this database has made, as a list of [`OwnSnapshot`], oldest first. It may remove only
-/// these. The list of a [copy](crate::copy) is empty: once that is restored, the snapshots on disk are those of a lost
-/// database.
+/// The key of the snapshots that this database has made, as a list of [`OwnSnapshot`], oldest
+/// first. It may remove only these. The list of a [copy](crate::copy) is empty: once that is
+/// restored, the snapshots on disk are those of a lost database.
 pub const OWN_SNAPSHOTS_KEY: &[u8] = MetaKey::OwnSnapshots.bytes();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,16 +51,19 @@ pub struct CopiedState {
     pub seen_at: Timestamp,
 }
 
-/// The value of the row at [`key::snapshot`](crate::table::key::snapshot): a snapshot's hold on blocks.
+/// The value of the row at [`key::snapshot`](crate::table::key::snapshot): a snapshot's hold on
+/// blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HoldRow {
     /// The epoch in which the copy began.
     #[serde(rename = "f")]
     pub first_epoch: u64,
-    /// The epoch in which it ended. It is the same, unless another snapshot was requested meanwhile.
+    /// The epoch in which it ended. It is the same, unless another snapshot was requested
+    /// meanwhile.
     #[serde(rename = "l")]
     pub last_epoch: u64,
-    /// The start of the hold. Unlike the name of the snapshot, it is corrected if the clock was wrong.
+    /// The start of the hold. Unlike the name of the snapshot, it is corrected if the clock was
+    /// wrong.
     #[serde(rename = "s")]
     pub since: Timestamp,
     /// Only in the hold of a daily snapshot.
@@ -82,7 +86,8 @@ pub struct DailyHold {
     /// Only release 0.5.0 sets it. From then on, the snapshot holds nothing.
     #[serde(rename = "e")]
     pub ended_at: Option<Timestamp>,
-    /// Only release 0.5.0 sets it: the due time of the blocks that it has postponed for the snapshot.
+    /// Only release 0.5.0 sets it: the due time of the blocks that it has postponed for the
+    /// snapshot.
     #[serde(rename = "t")]
     pub due: Timestamp,
     /// An estimate of the size of the files that it holds.
@@ -91,7 +96,8 @@ pub struct DailyHold {
     /// Deletions up to this time may have lost their data, because a disk was tight.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub shortened_until: Option<Timestamp>,
-    /// Deletions up to this time may have lost their rows too, because a snapshot was lost, or removed for room.
+    /// Deletions up to this time may have lost their rows too, because a snapshot was lost, or
+    /// removed for room.
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
     pub removed_until: Option<Timestamp>,
 }
@@ -99,8 +105,9 @@ pub struct DailyHold {
 /// The key of the [`SalvageRow`].
 pub const SALVAGED_KEY: &[u8] = MetaKey::Salvaged.bytes();
 
-/// A [salvage](crate::redb::salvage) has lost rows. The row stays until the node has recovered them, or the operator has
-/// confirmed the loss. Until then no block is reaped, because an earlier snapshot may be restored instead.
+/// A [salvage](crate::redb::salvage) has lost rows. The row stays until the node has recovered
+/// them, or the operator has confirmed the loss. Until then no block is reaped, because an earlier
+/// snapshot may be restored instead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvageRow {
     /// The times of the earlier snapshots, which stay.

@@ -62,12 +62,14 @@ impl<T: AsRef<[u8]>> Stored<T> {
         self.as_slice() == Stored::Sound(bytes)
     }
 
-    /// The form in messages, and in the hashes that replicas compare. Damage is empty there, which no encoded row is.
+    /// The form in messages, and in the hashes that replicas compare. Damage is empty there, which
+    /// no encoded row is.
     pub fn as_wire(&self) -> &[u8] {
         self.as_slice().sound_or_default()
     }
 
-    /// Reverses [`Self::as_wire`]. An empty payload arrives as damaged, so its reader goes by the object's size.
+    /// Reverses [`Self::as_wire`]. An empty payload arrives as damaged, so its reader goes by the
+    /// object's size.
     pub fn from_wire(bytes: T) -> Self {
         if bytes.as_ref().is_empty() { Self::Damaged } else { Self::Sound(bytes) }
     }

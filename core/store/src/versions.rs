@@ -1,4 +1,5 @@
-//! Hooks for buckets with versioning: how the object row and the rows that keep its versions depend on each other.
+//! Hooks for buckets with versioning: how the object row and the rows that keep its versions depend
+//! on each other.
 
 use std::time::Duration;
 
@@ -17,13 +18,16 @@ use crate::table::{
     queue::QueueItem,
 };
 
-/// A write that is this much younger than the start of versioning was not in flight beside it, even if clocks differ.
+/// A write that is this much younger than the start of versioning was not in flight beside it, even
+/// if clocks differ.
 const VERSIONING_GRACE: Duration = Duration::from_mins(2);
 
-/// Whether the writer of a row has missed that versioning is enabled: the row is clearly younger than that, and has no ID.
-/// Most replicas have refused such a write. It must not destroy the version that it replaces.
+/// Whether the writer of a row has missed that versioning is enabled: the row is clearly younger
+/// than that, and has no ID. Most replicas have refused such a write. It must not destroy the
+/// version that it replaces.
 ///
-/// It must be false for acknowledged writes: the replicas that have accepted one drop the data that it replaces.
+/// It must be false for acknowledged writes: the replicas that have accepted one drop the data that
+/// it replaces.
 pub(super) fn has_missed_versioning(
     snapshot: &dyn Snapshot,
     row_key: &[u8],
@@ -55,7 +59,8 @@ fn has_missed_versioning_of(
         && row.version.stamp().wall() > bucket.versioning.at.wall().after(VERSIONING_GRACE))
 }
 
-/// The row that keeps a version which has lost against `winner`, and its key. `None` if the version is gone.
+/// The row that keeps a version which has lost against `winner`, and its key. `None` if the version
+/// is gone.
 pub(super) fn version_row_of_loser(
     row_key: &[u8],
     loser: &ObjectRow,
@@ -64,7 +69,8 @@ pub(super) fn version_row_of_loser(
     loser.to_version_row(row_key, winner.slot.is_some() || winner.is_final_tombstone())
 }
 
-/// The same for a version that this replica has stored. It also stays if the winner has missed versioning.
+/// The same for a version that this replica has stored. It also stays if the winner has missed
+/// versioning.
 pub(super) fn version_row_of_replaced(
     snapshot: &dyn Snapshot,
     row_key: &[u8],
@@ -74,7 +80,8 @@ pub(super) fn version_row_of_replaced(
     find_kept_version(|id| read_sound(snapshot, Table::Bucket, &id.0), row_key, loser, winner)
 }
 
-/// The version row, and its key, that a replica keeps of its row `loser` when `winner` arrives at the same key.
+/// The version row, and its key, that a replica keeps of its row `loser` when `winner` arrives at
+/// the same key.
 ///
 /// # Errors
 /// The key is malformed, or `read_bucket` fails.
@@ -101,8 +108,8 @@ pub fn find_kept_version(
     Ok(ObjectRow { slot: Some(VersionSlot::Id), ..loser.clone() }.to_version_row(&current, true))
 }
 
-/// Gives `VersionSlot::Id` to a row without a slot that has replaced another one in a bucket with versioning. It must not
-/// replace the null version.
+/// Gives `VersionSlot::Id` to a row without a slot that has replaced another one in a bucket with
+/// versioning. It must not replace the null version.
 pub(super) fn assign_missing_slot(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],
@@ -127,7 +134,8 @@ pub(super) fn assign_missing_slot(
     }
 }
 
-/// How long the node that deletes a version has to replace it in the object row, before the replicas do that.
+/// How long the node that deletes a version has to replace it in the object row, before the
+/// replicas do that.
 const PROMOTION_DELAY: Duration = Duration::from_mins(1);
 
 pub(super) fn queue_promotion(
@@ -187,8 +195,9 @@ pub(super) fn replace_deleted_arrival(
     Ok(())
 }
 
-/// Queues a promotion if the null version is left after all. The node that has deleted the last other version may not
-/// have found it, because replicas that miss that one have the null version in the object row.
+/// Queues a promotion if the null version is left after all. The node that has deleted the last
+/// other version may not have found it, because replicas that miss that one have the null version
+/// in the object row.
 pub(super) fn promote_remaining_null(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],
@@ -206,7 +215,8 @@ pub(super) fn promote_remaining_null(
     }
 }
 
-/// Whether there is an object row at this key for which `test` holds. A damaged one may be such a row.
+/// Whether there is an object row at this key for which `test` holds. A damaged one may be such a
+/// row.
 fn row_matches(
     snapshot: &dyn Snapshot,
     row_key: &[u8],
@@ -219,7 +229,8 @@ fn row_matches(
     }
 }
 
-/// Whether the version that a tombstone has deleted may have been the current one, so that another must replace it.
+/// Whether the version that a tombstone has deleted may have been the current one, so that another
+/// must replace it.
 pub(super) fn needs_promotion(
     snapshot: &dyn Snapshot,
     version_key: &[u8],
@@ -260,7 +271,8 @@ pub(super) fn is_current(
     row_matches(snapshot, &row_key, |row| row.version == version.version)
 }
 
-/// Whether a null version that has lost its place lives on under its ID; see [`version_row_of_replaced`].
+/// Whether a null version that has lost its place lives on under its ID; see
+/// [`version_row_of_replaced`].
 pub(super) fn is_kept_under_id(
     snapshot: &dyn Snapshot,
     row_key: &[u8],
@@ -275,7 +287,8 @@ pub(super) fn is_kept_under_id(
     })
 }
 
-/// Whether the payload of a row also belongs to another one: the object row, or the row that keeps its version.
+/// Whether the payload of a row also belongs to another one: the object row, or the row that keeps
+/// its version.
 pub(super) fn is_payload_shared(
     snapshot: &dyn Snapshot,
     row_key: &[u8],

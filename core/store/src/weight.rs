@@ -1,5 +1,5 @@
-//! The bytes of metadata with which rows count towards a quota. They depend on a row's contents, not on its encoding, so a
-//! row leaves its bucket's counter with the weight that it has added.
+//! The bytes of metadata with which rows count towards a quota. They depend on a row's contents,
+//! not on its encoding, so a row leaves its bucket's counter with the weight that it has added.
 
 use crate::table::{
     object::{Content, Meta, MutableAttrs, ObjectRow, Tags},

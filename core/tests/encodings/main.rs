@@ -1,5 +1,5 @@
-//! `testdata/encodings` keeps a sample of every released encoding of rows and jobs. All samples must stay decodable,
-//! and the current encoding must equal the newest sample.
+//! `testdata/encodings` keeps a sample of every released encoding of rows and jobs. All samples
+//! must stay decodable, and the current encoding must equal the newest sample.
 
 mod access;
 

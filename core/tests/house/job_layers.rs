@@ -1,4 +1,5 @@
-//! The layers of `core/job`: a module imports only from its own layer and from lower ones, and no imports form a cycle.
+//! The layers of `core/job`: a module imports only from its own layer and from lower ones, and no
+//! imports form a cycle.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,7 +50,8 @@ const LAYERS: [(&str, &[&str]); 4] = [
     ),
 ];
 
-/// The types that `lib.rs` re-exports from `mews-cluster`. Any other item of `lib.rs` would hide an import.
+/// The types that `lib.rs` re-exports from `mews-cluster`. Any other item of `lib.rs` would hide an
+/// import.
 const REEXPORTS: [&str; 4] = ["FetchProgress", "Job", "JobOutcome", "OffloadProgress"];
 
 /// For each top-level module, the other ones that it imports.
@@ -71,7 +73,8 @@ fn list_modules() -> Vec<(PathBuf, Vec<String>)> {
     modules
 }
 
-/// Adds each full path of a tree such as `a::{b, c::d}` to `paths`. Returns the text after the tree.
+/// Adds each full path of a tree such as `a::{b, c::d}` to `paths`. Returns the text after the
+/// tree.
 fn expand_paths<'t>(
     text: &'t str,
     mut path: Vec<&'t str>,
@@ -99,7 +102,8 @@ fn expand_paths<'t>(
     }
 }
 
-/// The items of the crate's root through which the code of this module names anything, in imports or elsewhere.
+/// The items of the crate's root through which the code of this module names anything, in imports
+/// or elsewhere.
 fn find_used_roots(code: &str, module: &[String]) -> BTreeSet<String> {
     let mut paths = Vec::new();
     let mut rest = code;
@@ -172,7 +176,8 @@ fn job_modules_form_no_import_cycle() {
 fn jobs_read_the_wall_clock_only_by_its_types() {
     for (file, _) in list_modules() {
         let code: String = read_code(&file).split_whitespace().collect();
-        // The date of a batch is always that of the own clock, and `.wall()` is the time of a stamp.
+        // The date of a batch is always that of the own clock, and `.wall()` is the time of a
+        // stamp.
         let dates_of_batches = code
             .split("Batch::new(")
             .skip(1)

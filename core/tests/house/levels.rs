@@ -1,4 +1,5 @@
-//! Every table, field, variant, S3 operation and call of the Admin API has a level: see `mews_core::level`.
+//! Every table, field, variant, S3 operation and call of the Admin API has a level: see
+//! `mews_core::level`.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -21,7 +22,8 @@ fn own_name((group, name): (&str, &str)) -> ItemName {
     (group.to_owned(), name.to_owned())
 }
 
-/// The words of the attributes with this name, such as `derive`, each with its value if that is a string.
+/// The words of the attributes with this name, such as `derive`, each with its value if that is a
+/// string.
 fn list_options(attributes: &[Attribute], name: &str) -> Vec<(String, Option<String>)> {
     let mut options = Vec::new();
     for attribute in attributes.iter().filter(|attribute| attribute.path().is_ident(name)) {
@@ -44,7 +46,8 @@ fn find_encoded_name(attributes: &[Attribute], own: String) -> Option<String> {
     options.iter().all(|(word, _)| word != "skip").then_some(name)
 }
 
-/// The encoded names of fields. Those of a tuple have their positions; a single one is not encoded as a field.
+/// The encoded names of fields. Those of a tuple have their positions; a single one is not encoded
+/// as a field.
 fn list_fields(fields: &Fields) -> Vec<String> {
     if matches!(fields, Fields::Unnamed(_)) && fields.len() == 1 {
         return Vec::new();

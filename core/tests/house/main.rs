@@ -1,4 +1,5 @@
-//! Source rules that the compiler cannot check: where `async` and IO are banned, module layering, file length.
+//! Source rules that the compiler cannot check: where `async` and IO are banned, module layering,
+//! file length, the width of comments.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod job_layers;
@@ -126,6 +127,40 @@ fn source_files_have_at_most_650_lines() {
         for file in list_sources(&top.join(folder)) {
             let lines = fs::read_to_string(&file).expect("readable source").lines().count();
             assert!(lines <= 650, "{}: {lines} lines; split it by meaning", file.display());
+        }
+    }
+}
+
+/// The numbers of the comment lines that should be wrapped. Tables, code and a single long word,
+/// such as a URL, cannot be.
+fn find_wide_comments(source: &str) -> Vec<usize> {
+    let mut is_in_code = false;
+    let mut wide = Vec::new();
+    for (line, number) in source.lines().zip(1..) {
+        let Some(comment) = line.trim_start().strip_prefix("//") else { continue };
+        let text = comment.trim_start_matches(['/', '!']).trim_start();
+        is_in_code ^= text.starts_with("```");
+        let is_link_definition = text.starts_with('[') && text.split(' ').count() == 2;
+        let can_wrap = text.contains(' ') && !text.starts_with('|') && !is_link_definition;
+        if line.chars().count() > 100 && can_wrap && !is_in_code {
+            wide.push(number);
+        }
+    }
+    wide
+}
+
+/// rustfmt wraps comments only in its nightly builds.
+#[test]
+fn comments_wrap_at_100_columns() {
+    let long = "word ".repeat(20);
+    let sample = format!("// {long}\n/// | {long}\n//! ```\n//! {long}\n//! ```\n/// {long}\n");
+    assert_eq!(find_wide_comments(&sample), [1, 6]);
+
+    let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    for folder in ["core", "shell-smol", "shell-tokio", "cli", "testdata"] {
+        for file in list_sources(&top.join(folder)) {
+            let wide = find_wide_comments(&fs::read_to_string(&file).expect("readable source"));
+            assert!(wide.is_empty(), "{}: wrap the comments in lines {wide:?}", file.display());
         }
     }
 }

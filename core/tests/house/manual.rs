@@ -187,7 +187,8 @@ fn troubleshooting_quotes_only_existing_messages() {
     assert!(missing.is_empty(), "docs/troubleshooting.md quotes unknown messages: {missing:?}");
 }
 
-/// By default, Apache compresses text, and Traefik merges slashes. Both change the files or keys of clients.
+/// By default, Apache compresses text, and Traefik merges slashes. Both change the files or keys of
+/// clients.
 #[test]
 fn section_on_proxies_turns_off_harmful_defaults() {
     let mut sections = include_str!("../../docs/ports.md").split("\n## ");

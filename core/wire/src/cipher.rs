@@ -1,7 +1,7 @@
 //! Encrypts records in the output buffer and decrypts them in the input buffer, without a copy.
 //!
-//! This is the transport phase of Noise (§5.1, §12.3, §12.4): an AEAD with a counter as the nonce and no associated
-//! data. snow has one too, but only from one buffer into another.
+//! This is the transport phase of Noise (§5.1, §12.3, §12.4): an AEAD with a counter as the nonce
+//! and no associated data. snow has one too, but only from one buffer into another.
 
 use bytes::BytesMut;
 use ring::aead::{
@@ -52,8 +52,8 @@ impl AeadKey {
         tag.as_ref().try_into().expect("both ciphers have tags of 16 bytes")
     }
 
-    /// Decrypts in place and returns the length of the plain bytes. `None` if the bytes were not encrypted with this
-    /// key and count.
+    /// Decrypts in place and returns the length of the plain bytes. `None` if the bytes were not
+    /// encrypted with this key and count.
     pub fn decrypt(&self, count: u64, ad: &[u8], bytes: &mut [u8]) -> Option<usize> {
         let plain = self.key.open_in_place(self.nonce(count), Aad::from(ad), bytes);
         plain.ok().map(|plain| plain.len())
@@ -83,7 +83,8 @@ impl RecordCipher {
         self.key.cipher()
     }
 
-    /// Encrypts the record whose length field is at `start` and whose plain bytes are the rest of `out`.
+    /// Encrypts the record whose length field is at `start` and whose plain bytes are the rest of
+    /// `out`.
     pub fn encrypt(&mut self, out: &mut BytesMut, start: usize) {
         let count = self.next_nonce();
         let tag = self.key.encrypt(count, &[], &mut out[start + LENGTH_FIELD_LEN..]);
@@ -100,8 +101,9 @@ impl RecordCipher {
         Ok(&record[..plain])
     }
 
-    /// The next record's number, after a change of keys if one is due. Both ends count, so no number is sent. The count
-    /// continues under a new key (Noise §11.3); 2⁶⁴ records are out of reach.
+    /// The next record's number, after a change of keys if one is due. Both ends count, so no
+    /// number is sent. The count continues under a new key (Noise §11.3); 2⁶⁴ records are out of
+    /// reach.
     fn next_nonce(&mut self) -> u64 {
         let count = self.record_count;
         if count > 0 && count.is_multiple_of(self.rekey_every) {

@@ -35,7 +35,8 @@ use super::{
     traffic::{RateLimits, TrafficSchedule, TrafficShare},
 };
 
-/// A connection to one peer: encryption, streams, priorities, credit, keepalive. It uses no socket and no clock.
+/// A connection to one peer: encryption, streams, priorities, credit, keepalive. It uses no socket
+/// and no clock.
 pub struct Connection {
     is_dialer: bool,
     state: ConnectionState,
@@ -46,8 +47,8 @@ pub struct Connection {
     outbox: Outbox,
     share: TrafficShare,
     windows: ReceiveWindows,
-    /// Short frames about single streams. The number of open streams bounds them: each frame ends a stream, and no
-    /// other begins in its place before these frames are written.
+    /// Short frames about single streams. The number of open streams bounds them: each frame ends a
+    /// stream, and no other begins in its place before these frames are written.
     control_frames: VecDeque<ControlFrame>,
     events: VecDeque<QueuedEvent>,
 }
@@ -69,8 +70,8 @@ struct Session {
     throttle: Throttle,
     /// When paced output can continue.
     resume_at: Option<Instant>,
-    /// At the dialer, the deadline for the peer's first record. Until then, it is unknown whether the peer accepts the
-    /// secret.
+    /// At the dialer, the deadline for the peer's first record. Until then, it is unknown whether
+    /// the peer accepts the secret.
     auth_deadline: Option<Instant>,
 }
 
@@ -92,8 +93,8 @@ impl From<Event> for QueuedEvent {
 }
 
 impl Connection {
-    /// The end that opened the TCP connection. `expected` is the peer's id, if known. `seed` must be secret and fresh,
-    /// because the keys of the handshake derive from it.
+    /// The end that opened the TCP connection. `expected` is the peer's id, if known. `seed` must
+    /// be secret and fresh, because the keys of the handshake derive from it.
     pub fn dial(identity: &Identity, expected: Option<NodeId>, seed: Seed, now: Now) -> Self {
         Self::new(identity, true, expected, seed, now)
     }
@@ -140,7 +141,8 @@ impl Connection {
         self.share.limits = limits;
     }
 
-    /// Like [`Connection::poll_output`], for a connection with limits. All connections of a node share `schedule`.
+    /// Like [`Connection::poll_output`], for a connection with limits. All connections of a node
+    /// share `schedule`.
     pub fn poll_limited_output(
         &mut self,
         now: Now,
@@ -168,8 +170,8 @@ impl Connection {
         out.len() > before
     }
 
-    /// Appends the most urgent frame to the record that begins at `start`, if it fits into `plain_max` plain bytes. False if
-    /// no frame was written.
+    /// Appends the most urgent frame to the record that begins at `start`, if it fits into
+    /// `plain_max` plain bytes. False if no frame was written.
     fn write_frame(
         &mut self,
         now: Now,
@@ -235,11 +237,13 @@ impl Connection {
         true
     }
 
-    /// Sends a request, which times out after `timeout`. May be called before the connection is established.
+    /// Sends a request, which times out after `timeout`. May be called before the connection is
+    /// established.
     ///
     /// # Errors
-    /// [`PeerError::Busy`] if too much is queued to this peer, [`PeerError::Unreachable`] if the connection has ended,
-    /// [`PeerError::Malformed`] if the message is longer than [`MESSAGE_MAX`].
+    /// [`PeerError::Busy`] if too much is queued to this peer, [`PeerError::Unreachable`] if the
+    /// connection has ended, [`PeerError::Malformed`] if the message is longer than
+    /// [`MESSAGE_MAX`].
     pub fn request(
         &mut self,
         now: Now,
@@ -268,8 +272,9 @@ impl Connection {
         Ok(StreamId(stream))
     }
 
-    /// Responds to a request of the peer. Ignored if the peer has cancelled it or the connection has ended. A response
-    /// longer than [`MESSAGE_MAX`] makes the peer's request fail with [`PeerError::Malformed`].
+    /// Responds to a request of the peer. Ignored if the peer has cancelled it or the connection
+    /// has ended. A response longer than [`MESSAGE_MAX`] makes the peer's request fail with
+    /// [`PeerError::Malformed`].
     pub fn respond(&mut self, _now: Now, stream: StreamId, message: Message) {
         let Some(priority) = self.incoming.begin_response(stream.0, &mut self.windows) else {
             return;
@@ -311,8 +316,9 @@ impl Connection {
         true
     }
 
-    /// The next event, if any. Call it after every other call that changes the connection, [`Connection::poll_output`]
-    /// included: the peer's requests wait while their class has a window of unsent responses.
+    /// The next event, if any. Call it after every other call that changes the connection,
+    /// [`Connection::poll_output`] included: the peer's requests wait while their class has a
+    /// window of unsent responses.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event> {
         if let Some(QueuedEvent { event, credit }) = self.events.pop_front() {
@@ -330,7 +336,8 @@ impl Connection {
         Some(Event::Request { stream, priority, message })
     }
 
-    /// Schedules pings and times out requests. After an error the connection has ended; take its last events.
+    /// Schedules pings and times out requests. After an error the connection has ended; take its
+    /// last events.
     pub fn handle_timeout(&mut self, now: Now) -> Result<(), WireError> {
         while let Some(stream) = self.outgoing.find_overdue(now) {
             self.abort_request(stream);
@@ -355,7 +362,8 @@ impl Connection {
         self.end_on_error(alive)
     }
 
-    /// The next deadline for [`Connection::handle_timeout`], and its reason. `None` once the connection has ended.
+    /// The next deadline for [`Connection::handle_timeout`], and its reason. `None` once the
+    /// connection has ended.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<(Instant, Reason)> {
         let own = match &self.state {
@@ -375,9 +383,9 @@ impl Connection {
         }
     }
 
-    /// Ends the connection, after the socket has closed or when the node no longer needs it. Open requests fail with
-    /// [`PeerError::Unreachable`], by events that can still be taken. Returns the earlier error, or the error
-    /// for a closed socket in this state.
+    /// Ends the connection, after the socket has closed or when the node no longer needs it. Open
+    /// requests fail with [`PeerError::Unreachable`], by events that can still be taken. Returns
+    /// the earlier error, or the error for a closed socket in this state.
     pub fn close(&mut self) -> WireError {
         let error = match &self.state {
             ConnectionState::Ended(error) => return error.clone(),
@@ -434,7 +442,8 @@ impl Connection {
         self.session().map(|session| session.peer)
     }
 
-    /// The [preferred secret](Identity::preferred_secrets) that the peer has proven to know, if any.
+    /// The [preferred secret](Identity::preferred_secrets) that the peer has proven to know, if
+    /// any.
     pub fn proven_secret(&self) -> Option<[u8; 32]> {
         self.session()?.preferred_secret
     }
@@ -449,8 +458,8 @@ impl Connection {
         session.auth_deadline.is_none().then_some(&**session)
     }
 
-    /// The bytes that this connection uses in memory: its own, its tables' and its messages'. Shared memory (the parts
-    /// of own messages) is counted in full.
+    /// The bytes that this connection uses in memory: its own, its tables' and its messages'.
+    /// Shared memory (the parts of own messages) is counted in full.
     pub fn memory_bytes(&self) -> usize {
         let stage = match &self.state {
             ConnectionState::Handshaking { .. } => {

@@ -1,8 +1,9 @@
 //! Estimates the queue on the way to the peer from the one-way delays of pings (RFC 6817).
 //!
-//! A delay includes the offset between two clocks, which cancels out against the *base*: the delay without a queue.
-//! RFC 6817 takes the lowest delay as the base. But TCP delivers in order, so under load each byte waits for the latest
-//! packet before it, and jitter looks like a queue. So here, the base is the *top* of the lowest group of delays.
+//! A delay includes the offset between two clocks, which cancels out against the *base*: the delay
+//! without a queue. RFC 6817 takes the lowest delay as the base. But TCP delivers in order, so
+//! under load each byte waits for the latest packet before it, and jitter looks like a queue. So
+//! here, the base is the *top* of the lowest group of delays.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -18,7 +19,8 @@ const SAMPLES_MAX: usize = 32;
 /// In seconds. More than this is a queue.
 const JITTER_MAX: f64 = 0.1;
 
-/// The base rises by 7 ms a minute until samples lower it. So it follows a longer route, and the drift of two clocks.
+/// The base rises by 7 ms a minute until samples lower it. So it follows a longer route, and the
+/// drift of two clocks.
 const BASE_RISE: f64 = 120e-6;
 
 /// The state of the line during the recent samples. Times are in seconds.

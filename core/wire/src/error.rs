@@ -50,7 +50,8 @@ pub enum WireError {
     /// Another node answered than the one that was dialled.
     #[error("expected node {expected}, but found {found}")]
     WrongPeer { expected: NodeId, found: NodeId },
-    /// The dialer has closed the connection after it had learned the ID of this node. So it does for a [wrong one](Self::WrongPeer).
+    /// The dialer has closed the connection after it had learned the ID of this node. So it does
+    /// for a [wrong one](Self::WrongPeer).
     #[error("the peer has left during the handshake; it may look for another node")]
     Abandoned,
     /// The node has dialled itself.

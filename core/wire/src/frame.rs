@@ -1,7 +1,7 @@
 //! Frames: the contents of records. No frame spans two records.
 //!
-//! A frame is a header (kind 1 byte, length of the body 2, stream 8; big-endian) and a body. Receivers skip unknown
-//! kinds, so that later releases can add some.
+//! A frame is a header (kind 1 byte, length of the body 2, stream 8; big-endian) and a body.
+//! Receivers skip unknown kinds, so that later releases can add some.
 
 use bytes::{Buf, BufMut, BytesMut};
 use mews_base::time::Instant;
@@ -14,11 +14,12 @@ use super::{
 /// The length of a frame's header.
 pub(super) const FRAME_HEADER_LEN: usize = 1 + 2 + 8;
 
-/// The length of the additional fields in a message's first frame: class, length of the head, length of the payload.
+/// The length of the additional fields in a message's first frame: class, length of the head,
+/// length of the payload.
 pub(super) const BEGIN_FIELDS_LEN: usize = 1 + 4 + 4;
 
-/// Requests and responses have separate credit. Otherwise requests that wait for their responses could block these, and
-/// two nodes could wait for each other for ever.
+/// Requests and responses have separate credit. Otherwise requests that wait for their responses
+/// could block these, and two nodes could wait for each other for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MessageKind {
     Request,
@@ -70,7 +71,8 @@ pub(super) enum Frame<'a> {
     Credit { kind: MessageKind, priority: Priority, bytes: u32 },
     /// A request for a pong with the same token.
     Ping { token: u64 },
-    /// The response to a ping, and to all before it. It says when the ping arrived, by its receiver's clock.
+    /// The response to a ping, and to all before it. It says when the ping arrived, by its
+    /// receiver's clock.
     Pong { token: u64, arrived_at: Instant },
     /// The bytes per second at which the sender of this frame receives.
     Rate { bytes_per_second: u64 },
@@ -183,7 +185,8 @@ pub(super) fn put_rate(out: &mut BytesMut, bytes_per_second: u64) {
     put_header(out, RATE, 0, bytes_per_second);
 }
 
-/// The limits that each end announces in the handshake. Receivers ignore additional bytes of later releases.
+/// The limits that each end announces in the handshake. Receivers ignore additional bytes of later
+/// releases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
     /// The longest record that it accepts, including the length field.

@@ -1,4 +1,5 @@
-//! A peer that knows the cluster's secret, for fuzzing: without it, no input would pass the decryption.
+//! A peer that knows the cluster's secret, for fuzzing: without it, no input would pass the
+//! decryption.
 
 use bytes::BytesMut;
 use mews_base::{seed::Seed, time::Now};

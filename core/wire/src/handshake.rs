@@ -25,7 +25,8 @@ pub(super) struct Handshaker {
 struct HandshakeProgress {
     handshake: Handshake,
     version: u8,
-    /// Whether the next message has the peer's key and hello: the second for the dialer, the third for the acceptor.
+    /// Whether the next message has the peer's key and hello: the second for the dialer, the third
+    /// for the acceptor.
     expects_last_message: bool,
     preferred_secret: Option<[u8; 32]>,
 }
@@ -60,8 +61,8 @@ impl Handshaker {
         !self.is_dialer && self.progress.as_ref().is_some_and(|it| it.expects_last_message)
     }
 
-    /// Handles all complete messages in `input` and writes the responses to `output`. Returns the result at the end of
-    /// the handshake, and must not be called after that.
+    /// Handles all complete messages in `input` and writes the responses to `output`. Returns the
+    /// result at the end of the handshake, and must not be called after that.
     pub fn handle_input(
         &mut self,
         input: &mut BytesMut,
@@ -127,7 +128,8 @@ impl Handshaker {
     ) -> Result<HandshakeResult, WireError> {
         let HandshakeProgress { mut handshake, version, mut preferred_secret, .. } = progress;
         let mut payload = [0; HANDSHAKE_MAX];
-        // The secret is mixed into the third message: only a peer that knows it can make that message.
+        // The secret is mixed into the third message: only a peer that knows it can make that
+        // message.
         let error = if self.is_dialer { WireError::Handshake } else { WireError::Secret };
         let hello = handshake.read(message, &mut payload).map_err(|_| error)?;
         let offer = self.identity.preferred_secrets.first().filter(|_| self.is_dialer);

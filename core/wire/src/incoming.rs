@@ -26,7 +26,8 @@ enum RequestPhase {
 }
 
 pub(super) struct IncomingRequests {
-    /// The highest stream that the peer has opened. It increases by two, from 1 if the peer dialled, else from 2.
+    /// The highest stream that the peer has opened. It increases by two, from 1 if the peer
+    /// dialled, else from 2.
     last_stream: u64,
     open: BTreeMap<u64, IncomingRequest>,
     waiting: [VecDeque<u64>; 4],

@@ -23,7 +23,8 @@ pub(super) struct Echo {
     pub block_bytes: u64,
 }
 
-/// Only the peer's latest ping is answered, so that memory and responses stay constant however slow the peer is.
+/// Only the peer's latest ping is answered, so that memory and responses stay constant however slow
+/// the peer is.
 pub(super) struct Keepalive {
     next_ping: Instant,
     /// The token of the last ping.
@@ -31,7 +32,8 @@ pub(super) struct Keepalive {
     /// The time and the `block_bytes` of each unanswered ping. Their tokens are consecutive.
     pings: VecDeque<(Instant, u64)>,
     is_ping_due: bool,
-    /// Whether the next round trip counts for the smoothed one. The throttle's extra pings include queueing delay.
+    /// Whether the next round trip counts for the smoothed one. The throttle's extra pings include
+    /// queueing delay.
     is_regular: bool,
     /// Since when data from the peer is due.
     waiting_since: Option<Instant>,
@@ -41,7 +43,8 @@ pub(super) struct Keepalive {
 }
 
 impl Keepalive {
-    /// The first ping is due immediately. It measures early, and its response tells a dialer that its secret is right.
+    /// The first ping is due immediately. It measures early, and its response tells a dialer that
+    /// its secret is right.
     pub fn new(now: Now) -> Self {
         Self {
             next_ping: now.mono.after(PING_INTERVAL),

@@ -1,20 +1,22 @@
 //! The protocol between nodes: one [`Connection`] for each TCP connection, bytes in, bytes out.
 //!
-//! A connection begins with a preamble in the clear (the versions and ciphers of each end). The handshake follows:
-//! Noise, `Noise_XXpsk3_25519_{ChaChaPoly|AESGCM}_BLAKE2s`. A node's id is its static public key, and the cluster's
-//! secret is the pre-shared key. The prologue is both preambles, which prevents downgrade attacks. Then encrypted
-//! records of up to 16 KiB carry the frames of many streams. A stream is one request and its response.
+//! A connection begins with a preamble in the clear (the versions and ciphers of each end). The
+//! handshake follows: Noise, `Noise_XXpsk3_25519_{ChaChaPoly|AESGCM}_BLAKE2s`. A node's id is its
+//! static public key, and the cluster's secret is the pre-shared key. The prologue is both
+//! preambles, which prevents downgrade attacks. Then encrypted records of up to 16 KiB carry the
+//! frames of many streams. A stream is one request and its response.
 //!
-//! The first message may name a [preferred secret](Identity::preferred_secrets) by its hash. If the second one repeats
-//! that name after its hello, this secret is the pre-shared key.
+//! The first message may name a [preferred secret](Identity::preferred_secrets) by its hash. If the
+//! second one repeats that name after its hello, this secret is the pre-shared key.
 //!
 //! The shell does this for each connection:
 //! 1. read from the socket into a buffer and pass it to [`Connection::handle_input`];
-//! 2. write the output of [`Connection::poll_output`], whenever the socket accepts more and after every other call;
+//! 2. write the output of [`Connection::poll_output`], whenever the socket accepts more and after
+//!    every other call;
 //! 3. call [`Connection::poll_event`] until it returns `None`, after every call above and below;
 //! 4. call [`Connection::handle_timeout`] at the time given by [`Connection::poll_timeout`];
-//! 5. after an error, or when the socket has closed: call [`Connection::close`], take the last events, drop the
-//!    connection.
+//! 5. after an error, or when the socket has closed: call [`Connection::close`], take the last
+//!    events, drop the connection.
 
 #![forbid(unsafe_code)]
 // Tests may match one variant and ignore all others, including future ones.
@@ -58,8 +60,8 @@ pub use rate_meter::{Rate, Rates};
 pub use timeout::RequestTimeout;
 pub use traffic::{RateLimits, TrafficSchedule, TrafficShare};
 
-/// Priority classes for sending. They are strict: less urgent classes wait as long as a more urgent one has data to
-/// send and credit for it. A response has the priority of its request.
+/// Priority classes for sending. They are strict: less urgent classes wait as long as a more urgent
+/// one has data to send and credit for it. A response has the priority of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Priority {
     /// Cluster management: gossip, layouts.
@@ -110,7 +112,8 @@ pub struct Identity {
     pub id: NodeId,
     /// The cluster's pre-shared secret.
     pub secret: [u8; 32],
-    /// Secrets that replace it if both ends have one. A dialer offers the first, and an acceptor takes any.
+    /// Secrets that replace it if both ends have one. A dialer offers the first, and an acceptor
+    /// takes any.
     pub preferred_secrets: Vec<[u8; 32]>,
     /// Whether this machine has instructions for AES. If both ends have them, AES-GCM is used.
     pub has_aes: bool,
@@ -139,7 +142,8 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// One request and its response, on one connection. Both ends may open streams; each end has its own ids.
+/// One request and its response, on one connection. Both ends may open streams; each end has its
+/// own ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub(crate) u64);
 
@@ -151,18 +155,20 @@ pub enum Event {
         /// The newest protocol version of both ends.
         protocol: u8,
     },
-    /// A request of the peer. Requires one [`Connection::respond`], unless [`Event::Cancelled`] comes first.
+    /// A request of the peer. Requires one [`Connection::respond`], unless [`Event::Cancelled`]
+    /// comes first.
     Request {
         stream: StreamId,
         /// Chosen by the peer.
         priority: Priority,
         message: Message,
     },
-    /// The result of a request of this end. Exactly one for each, unless it was cancelled by [`Connection::cancel`].
+    /// The result of a request of this end. Exactly one for each, unless it was cancelled by
+    /// [`Connection::cancel`].
     Response {
         stream: StreamId,
-        /// The peer's response; [`PeerError::TimedOut`] after a timeout, [`PeerError::Unreachable`] if the connection
-        /// ended, [`PeerError::Busy`] if the peer had no room for its response.
+        /// The peer's response; [`PeerError::TimedOut`] after a timeout, [`PeerError::Unreachable`]
+        /// if the connection ended, [`PeerError::Busy`] if the peer had no room for its response.
         result: Result<Message, PeerError>,
     },
     /// The peer has cancelled this request; a response would be ignored.

@@ -113,8 +113,8 @@ impl Dh for X25519 {
     fn dh(&self, public: &[u8], out: &mut [u8]) -> Result<(), snow::Error> {
         let point = public.first_chunk().copied().ok_or(snow::Error::Dh)?;
         let shared = MontgomeryPoint(point).mul_clamped(self.private).to_bytes();
-        // A point of small order gives zero for every private key. As an id, it would belong to everybody (RFC 7748
-        // §6.1).
+        // A point of small order gives zero for every private key. As an id, it would belong to
+        // everybody (RFC 7748 §6.1).
         if shared == [0; 32] {
             return Err(snow::Error::Dh);
         }
@@ -153,7 +153,8 @@ impl Hash for Blake2s {
     }
 }
 
-/// `ring`'s ciphers behind snow's trait. Only for the two or three encrypted parts of the handshake.
+/// `ring`'s ciphers behind snow's trait. Only for the two or three encrypted parts of the
+/// handshake.
 struct SnowCipher(AeadKey);
 
 impl snow::types::Cipher for SnowCipher {

@@ -30,7 +30,8 @@ struct OpenRequest {
 }
 
 pub(super) struct OutgoingRequests {
-    /// The id of the next request: odd at the dialer, else even, so that the ids of both ends never collide.
+    /// The id of the next request: odd at the dialer, else even, so that the ids of both ends never
+    /// collide.
     next_stream: u64,
     open: BTreeMap<u64, OpenRequest>,
     /// Requests with a number on the wire, by that number.
@@ -117,8 +118,8 @@ impl OutgoingRequests {
         }
     }
 
-    /// Removes a request and returns the credit of its response. The result has the request's class and, if it has one,
-    /// its number on the wire. `None` if there is no such request.
+    /// Removes a request and returns the credit of its response. The result has the request's class
+    /// and, if it has one, its number on the wire. `None` if there is no such request.
     pub fn end(
         &mut self,
         stream: u64,
@@ -158,7 +159,8 @@ impl OutgoingRequests {
         self.block_sent_at.max(self.block_received_at)
     }
 
-    /// The next request that has timed out. Extends idle timeouts if the connection has made progress.
+    /// The next request that has timed out. Extends idle timeouts if the connection has made
+    /// progress.
     pub fn find_overdue(&mut self, now: Now) -> Option<u64> {
         loop {
             let (deadline, stream) = self.first_deadline().filter(|(at, _)| *at <= now.mono)?;
@@ -198,8 +200,8 @@ impl OutgoingRequests {
         std::mem::take(&mut self.open).into_keys()
     }
 
-    /// The request with this number on the wire. `None` if it is over: the peer's frame may have crossed the
-    /// cancellation.
+    /// The request with this number on the wire. `None` if it is over: the peer's frame may have
+    /// crossed the cancellation.
     fn find_stream(&self, number: u64) -> Result<Option<u64>, WireError> {
         match self.by_wire_number.get(&number) {
             Some(stream) => Ok(Some(*stream)),
@@ -267,7 +269,8 @@ impl OutgoingRequests {
         {
             return Err(UNEXPECTED_RESPONSE);
         }
-        // Later releases may have other codes. All of them mean that the peer has no response for this node.
+        // Later releases may have other codes. All of them mean that the peer has no response for
+        // this node.
         let error = if code == FAILED_TOO_LONG { PeerError::Malformed } else { PeerError::Busy };
         Ok(self.remove(stream).map(|request| CompletedRequest {
             stream: StreamId(stream),

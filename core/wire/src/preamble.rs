@@ -1,8 +1,8 @@
 //! The preamble, which both ends send in plaintext to negotiate version and cipher.
 //!
-//! Each end immediately sends eight bytes: `MEWS`, its oldest and newest version, its ciphers as bits (1 ChaChaPoly, 2
-//! AES-GCM), and one reserved byte, which is ignored. Both preambles are the prologue of the handshake, so it fails if
-//! either was changed on the way.
+//! Each end immediately sends eight bytes: `MEWS`, its oldest and newest version, its ciphers as
+//! bits (1 ChaChaPoly, 2 AES-GCM), and one reserved byte, which is ignored. Both preambles are the
+//! prologue of the handshake, so it fails if either was changed on the way.
 
 use mews_base::level::Level;
 
@@ -57,7 +57,8 @@ impl Preamble {
         let newest = self.versions.1.min(theirs.versions.1);
         let fits = newest >= self.versions.0 && newest >= theirs.versions.0;
         let ciphers = self.ciphers & theirs.ciphers;
-        // A release without ChaChaPoly would be a new version, so a peer of this version must have it.
+        // A release without ChaChaPoly would be a new version, so a peer of this version must have
+        // it.
         if !fits || ciphers & CHACHA_BIT == 0 {
             return Err(WireError::Version { ours: self.versions.1, theirs: theirs.versions });
         }

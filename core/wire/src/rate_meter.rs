@@ -1,7 +1,7 @@
 //! Measures the throughput of a connection, and reports it to the peer.
 //!
-//! The receiver measures: while a message is incomplete, the sender has more to send, so bytes arrive as fast as the line
-//! allows. A sender would see its kernel's buffers.
+//! The receiver measures: while a message is incomplete, the sender has more to send, so bytes
+//! arrive as fast as the line allows. A sender would see its kernel's buffers.
 
 use std::time::Duration;
 
@@ -31,7 +31,8 @@ pub struct Rate {
     pub at: Instant,
 }
 
-/// The rates of a connection. Connections that use a line at the same time each measure their share.
+/// The rates of a connection. Connections that use a line at the same time each measure their
+/// share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rates {
     /// Background messages may have yielded, so they only raise it.
@@ -50,7 +51,8 @@ impl Rates {
         self.incoming.into_iter().chain(self.background).max_by_key(|rate| rate.at)
     }
 
-    /// The size of each buffer between the connection and its line. Urgent frames cannot overtake these bytes.
+    /// The size of each buffer between the connection and its line. Urgent frames cannot overtake
+    /// these bytes.
     pub fn limit_unsent_bytes(self) -> usize {
         /// 8 Mbit/s.
         const THIN_RATE: u64 = 1_000_000;
@@ -108,7 +110,8 @@ impl RateMeter {
     pub fn record_arrival(&mut self, now: Instant, bytes: usize, incomplete: Option<Priority>) {
         let last = std::mem::replace(&mut self.last_partial, incomplete.map(|class| (now, class)));
         let Some((since, class)) = last else { return };
-        // A short tail usually shares a packet with the record before it. Answers of one piece would make any line look fast.
+        // A short tail usually shares a packet with the record before it. Answers of one piece
+        // would make any line look fast.
         if incomplete.is_none() && bytes < PACKET_BYTES {
             return;
         }

@@ -92,9 +92,9 @@ impl ReceiveWindows {
         self.freed[kind as usize][priority as usize] += charge;
     }
 
-    /// The credit to return to the peer now, if any. It waits for a sixteenth of a window: small messages do not cost a
-    /// frame each, and the peer can use nearly the whole window. If nothing else is in flight, it returns any amount, so
-    /// that a message as long as the window can begin.
+    /// The credit to return to the peer now, if any. It waits for a sixteenth of a window: small
+    /// messages do not cost a frame each, and the peer can use nearly the whole window. If nothing
+    /// else is in flight, it returns any amount, so that a message as long as the window can begin.
     pub fn take_credit_update(&mut self) -> Option<(MessageKind, Priority, u32)> {
         for kind in MessageKind::ALL {
             for priority in Priority::ALL {

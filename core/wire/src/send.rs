@@ -22,7 +22,8 @@ struct QueuedMessage {
     lane: SizeLane,
     /// Its local id.
     stream: u64,
-    /// Its number on the wire. Requests get theirs when they begin, so that the numbers on the wire increase.
+    /// Its number on the wire. Requests get theirs when they begin, so that the numbers on the wire
+    /// increase.
     wire_number: u64,
     begun: bool,
     head: Bytes,
@@ -66,7 +67,8 @@ enum SizeLane {
 
 impl SizeLane {
     fn of(priority: Priority, message: &Message) -> Self {
-        // Background blocks wait for all uploads. Pages of rows cannot, because their timeout is fixed.
+        // Background blocks wait for all uploads. Pages of rows cannot, because their timeout is
+        // fixed.
         let is_long = match priority {
             Priority::Background => !message.payload.is_empty(),
             Priority::Control | Priority::Request | Priority::Bulk => {
@@ -122,7 +124,8 @@ impl Pieces {
     }
 }
 
-/// Messages that are sent one after the other. If they took turns, they would all end late together.
+/// Messages that are sent one after the other. If they took turns, they would all end late
+/// together.
 #[derive(Default)]
 struct LaneQueue {
     /// By [`MessageKind`].
@@ -296,8 +299,9 @@ impl Outbox {
         }
     }
 
-    /// Appends the most urgent frame that has credit, of at most `room` bytes with its header. `None` if there is none,
-    /// or if it fits better into the next record. `is_record_empty` means that this record is still empty.
+    /// Appends the most urgent frame that has credit, of at most `room` bytes with its header.
+    /// `None` if there is none, or if it fits better into the next record. `is_record_empty` means
+    /// that this record is still empty.
     pub fn write_frame(
         &mut self,
         out: &mut BytesMut,
@@ -306,7 +310,8 @@ impl Outbox {
         pieces: Pieces,
     ) -> Option<WrittenFrame> {
         use Priority::{Background, Bulk, Control, Request};
-        // Background messages that are not long take turns with uploads, or they would time out behind them.
+        // Background messages that are not long take turns with uploads, or they would time out
+        // behind them.
         let early = self.was_bulk.then_some((Background, false));
         let order = [(Control, true), (Request, true)].into_iter().chain(early);
         let mut order = order.chain([(Bulk, true), (Background, true)]);

@@ -1,8 +1,10 @@
-//! Lets the blocks of background jobs yield to all other traffic on the line, like LEDBAT (RFC 6817).
+//! Lets the blocks of background jobs yield to all other traffic on the line, like LEDBAT (RFC
+//! 6817).
 //!
-//! Blocks are paced at the rate at which they arrive: a little faster while the queue is below a target, and slower
-//! above it. Alone, they fill the line with a short queue. Ordinary TCP makes the queue longer, and the rate falls.
-//! There is no window, because that would make the rate depend on the return path.
+//! Blocks are paced at the rate at which they arrive: a little faster while the queue is below a
+//! target, and slower above it. Alone, they fill the line with a short queue. Ordinary TCP makes
+//! the queue longer, and the rate falls. There is no window, because that would make the rate
+//! depend on the return path.
 
 use std::time::Duration;
 
@@ -14,7 +16,8 @@ use super::{
     pacer::{Pacer, Piece},
 };
 
-/// In bytes per second. With a fiftieth of the highest rate, this keeps background work from starving.
+/// In bytes per second. With a fiftieth of the highest rate, this keeps background work from
+/// starving.
 const RATE_MIN: f64 = 2000.0;
 const PEAK_SHARE_MIN: f64 = 0.02;
 const RATE_INITIAL: f64 = 50_000.0;
@@ -29,7 +32,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// A sender that leaves its pace unused for longer has paused.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
-/// At the end of each period, all connections of a node slow down, or their own queue would become part of the base.
+/// At the end of each period, all connections of a node slow down, or their own queue would become
+/// part of the base.
 const DRAIN_PERIOD_MILLIS: u64 = 30_000;
 const DRAIN_MILLIS: u64 = 800;
 
@@ -112,7 +116,8 @@ impl Throttle {
         (self.peak_rate * PEAK_SHARE_MIN).clamp(RATE_MIN, 16.0 * RATE_MIN)
     }
 
-    /// The queue to aim at, in seconds: 24 ms at 1 Mbit/s, 15 ms at 100. So the slower of two connections catches up.
+    /// The queue to aim at, in seconds: 24 ms at 1 Mbit/s, 15 ms at 100. So the slower of two
+    /// connections catches up.
     fn compute_target(&self) -> f64 {
         (0.048 - 0.0015 * f64::from((self.rate as u64).max(1).ilog2())).max(0.015)
     }
@@ -139,11 +144,13 @@ impl Throttle {
             // An unused rate proves nothing about a higher one.
             self.calm_rounds += (line.elapsed / line.reaction_time).min(1.0);
         }
-        // A part of the way in each reaction time, or it would oscillate. A far longer queue is that of other traffic.
+        // A part of the way in each reaction time, or it would oscillate. A far longer queue is
+        // that of other traffic.
         let change = 0.4 * (target - line.queue) - 0.6 * (line.queue - 2.0 * target).max(0.0);
         self.gain = (1.0 + change / line.reaction_time).max(0.5);
         self.peak_rate = self.peak_rate.max(line.delivery_rate);
-        // Samples around a pause understate the line's rate, so only other traffic justifies slowing down.
+        // Samples around a pause understate the line's rate, so only other traffic justifies
+        // slowing down.
         let harmless_queue = if has_pause { 2.0 * target } else { target / 2.0 };
         if line.queue <= harmless_queue {
             let restart = if self.calm_rounds > CALM_ROUNDS.0 { RATE_INITIAL / 2.0 } else { 0.0 };

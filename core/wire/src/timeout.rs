@@ -10,9 +10,11 @@ use super::limits::QUEUE_WAIT_MAX;
 pub enum RequestTimeout {
     /// From the call to the response, queueing included.
     Total(Duration),
-    /// Counts only time without progress. A block that waits behind others on a slow line has not failed.
+    /// Counts only time without progress. A block that waits behind others on a slow line has not
+    /// failed.
     Idle(Duration),
-    /// Like `Total(usual)`, but up to `most` while blocks move. Those in the kernels' buffers cannot be overtaken.
+    /// Like `Total(usual)`, but up to `most` while blocks move. Those in the kernels' buffers
+    /// cannot be overtaken.
     Stretched { usual: Duration, most: Duration },
 }
 

@@ -1,7 +1,7 @@
 //! The operator's limits on what a node sends, shared among its connections.
 //!
-//! A connection sends a piece, books its time at the end of the node's schedule, and waits until then. So connections
-//! take turns. Small messages are counted, but never wait.
+//! A connection sends a piece, books its time at the end of the node's schedule, and waits until
+//! then. So connections take turns. Small messages are counted, but never wait.
 
 use std::time::Duration;
 

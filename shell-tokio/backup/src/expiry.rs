@@ -130,7 +130,8 @@ fn gather_facts(
     for number in folder.list_runs()? {
         match folder.read_sound_run(number) {
             Ok(Some(run)) => starts.push((number, run.start_time())),
-            // A run with a damaged file has no known age. It expires once a later run is old enough.
+            // A run with a damaged file has no known age. It expires once a later run is old
+            // enough.
             Ok(None) => {}
             Err(error) => {
                 report.doubt.get_or_insert(error.to_string());

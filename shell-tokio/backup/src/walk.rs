@@ -294,7 +294,8 @@ impl BucketWalk<'_> {
         self.collect_results(BATCH_ENTRIES)
     }
 
-    /// Reports a key that this run cannot copy. Its `old` entries stay present, so they do not expire.
+    /// Reports a key that this run cannot copy. Its `old` entries stay present, so they do not
+    /// expire.
     fn omit_key(&mut self, key: &str, old: &[Entry], reason: &str) {
         self.report.omissions.add(format!("{}/{key}: {reason}", self.bucket_folder));
         self.report.count_entries(self.bucket_folder, old);

@@ -1,11 +1,13 @@
-//! Measures how long the metadata database takes to open after `kill -9` and to replay its journal, with a million rows in
-//! it (or as many as given), and then to list 1,000 objects. One more object has a version for every hundredth row, which are listed, too.
+//! Measures how long the metadata database takes to open after `kill -9` and to replay its journal,
+//! with a million rows in it (or as many as given), and then to list 1,000 objects. One more object
+//! has a version for every hundredth row, which are listed, too.
 //!
 //! ```sh
 //! cargo run --release -p mews-host --example reopen -- [ROWS]
 //! ```
 //!
-//! It starts itself again as the process to kill. The file is made in the system's temporary directory and removed.
+//! It starts itself again as the process to kill. The file is made in the system's temporary
+//! directory and removed.
 
 use std::{
     error::Error,

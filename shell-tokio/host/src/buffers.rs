@@ -1,5 +1,5 @@
-//! Futures for the memory of blocks on their way to or from clients. [`mews_core::daemon::buffers`] makes the
-//! decisions.
+//! Futures for the memory of blocks on their way to or from clients. [`mews_core::daemon::buffers`]
+//! makes the decisions.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -39,8 +39,9 @@ pub struct BlockMemory {
 }
 
 impl BlockMemory {
-    /// Allocates within these bounds, and starts the thread that evicts stalled uploads while others wait for memory.
-    /// That thread tells `report_exhaustion` whether uploads wait for their turn.
+    /// Allocates within these bounds, and starts the thread that evicts stalled uploads while
+    /// others wait for memory. That thread tells `report_exhaustion` whether uploads wait for their
+    /// turn.
     pub fn new(
         bounds: &ResourceLimits,
         clock: Clock,
@@ -131,7 +132,8 @@ impl PoolState {
         self.buffers.take_back_block(lent);
     }
 
-    /// Assigns free memory to waiting tasks, and asks downloads for the rest. Wake the returned wakers after releasing the lock.
+    /// Assigns free memory to waiting tasks, and asks downloads for the rest. Wake the returned
+    /// wakers after releasing the lock.
     fn grant_to_waiters(&mut self) -> Vec<Waker> {
         let mut wakers = Vec::new();
         while let Some(ticket) = self.buffers.grant_next() {
@@ -275,8 +277,8 @@ impl PoolClient {
         self.0.pool.lock().buffers.admit_client(self.0.id);
     }
 
-    /// Poll this while waiting for an upload. Ready once the client must give up its memory, because others wait
-    /// for it.
+    /// Poll this while waiting for an upload. Ready once the client must give up its memory,
+    /// because others wait for it.
     pub fn poll_evicted(&self, cx: &mut Context<'_>) -> Poll<()> {
         let ClientState { pool, id, held_bytes, .. } = &*self.0;
         if held_bytes.load(Ordering::Relaxed) == 0 {
@@ -464,7 +466,8 @@ impl ResponseMemory {
         Self { client, permits: Arc::default() }
     }
 
-    /// Performs [`ClientEffect::Reserve`](mews_core::effect::ClientEffect::Reserve) for spare memory.
+    /// Performs [`ClientEffect::Reserve`](mews_core::effect::ClientEffect::Reserve) for spare
+    /// memory.
     pub fn reserve_spare(&self, bytes: u32, claim: Claim) -> bool {
         let permit = self.client.reserve_spare(bytes as usize, claim);
         let reserved = permit.is_some();
@@ -482,10 +485,11 @@ impl ResponseMemory {
         u32::try_from(share).unwrap_or(u32::MAX)
     }
 
-    /// Performs [`ClientEffect::Reserve`](mews_core::effect::ClientEffect::Reserve) for memory that is worth waiting for.
+    /// Performs [`ClientEffect::Reserve`](mews_core::effect::ClientEffect::Reserve) for memory that
+    /// is worth waiting for.
     pub async fn reserve(self, bytes: u32, claim: Claim) {
-        // A response waits only while it has no loaded block. Any reservation left is from a block that could not be
-        // loaded. Responses that kept theirs would wait for each other.
+        // A response waits only while it has no loaded block. Any reservation left is from a block
+        // that could not be loaded. Responses that kept theirs would wait for each other.
         self.release_reservations();
         let permit = self.client.reserve(bytes as usize, claim).await;
         self.permits.lock().push_back(permit);
@@ -505,7 +509,8 @@ impl ResponseMemory {
         self.permits.lock().pop_front()
     }
 
-    /// Makes `bytes` of `permit` the only reservation. A new one could have to wait for this very download.
+    /// Makes `bytes` of `permit` the only reservation. A new one could have to wait for this very
+    /// download.
     pub fn shrink_reservations(&self, mut permit: MemoryPermit, bytes: usize) {
         self.release_reservations();
         permit.reduce_size(bytes);

@@ -14,11 +14,12 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::runtime::Runtime;
 
-/// Allows for three retransmissions. It is shorter than the callers' timeouts, whose errors would name no address.
+/// Allows for three retransmissions. It is shorter than the callers' timeouts, whose errors would
+/// name no address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Concurrent lookups. Others wait until their attempt to connect times out at the latest. IP addresses need no lookup
-/// and never wait.
+/// Concurrent lookups. Others wait until their attempt to connect times out at the latest. IP
+/// addresses need no lookup and never wait.
 const LOOKUPS_MAX: usize = 2;
 
 static LOOKUP_PERMITS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
@@ -62,8 +63,8 @@ async fn connect_socket<R: Runtime>(
     error.map_or(Ok(stream), Err)
 }
 
-/// Resolves `HOST:PORT` on a separate thread. The runtime's blocking threads are for the disk, and a resolver without a
-/// network connection occupies a thread for half a minute.
+/// Resolves `HOST:PORT` on a separate thread. The runtime's blocking threads are for the disk, and
+/// a resolver without a network connection occupies a thread for half a minute.
 pub async fn resolve_address(address: String) -> io::Result<Vec<SocketAddr>> {
     resolve_with(address, mews_lookup::resolve).await
 }

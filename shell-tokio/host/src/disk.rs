@@ -38,7 +38,8 @@ use spare_buffers::SpareBuffers;
 #[derive(Debug)]
 pub struct StdDisk {
     root: PathBuf,
-    /// Open data directories. The kernel reports a lost write once to each descriptor that was open at the time.
+    /// Open data directories. The kernel reports a lost write once to each descriptor that was open
+    /// at the time.
     watched: Mutex<BTreeMap<String, Arc<File>>>,
     spare_buffers: SpareBuffers,
 }
@@ -56,7 +57,8 @@ impl StdDisk {
         self.root.join(path)
     }
 
-    /// Syncs the whole file system of these paths, if that is cheaper than a sync for each, and as safe.
+    /// Syncs the whole file system of these paths, if that is cheaper than a sync for each, and as
+    /// safe.
     fn try_sync_together(&self, paths: &[String]) -> Result<bool, DiskError> {
         Ok(paths.len() >= SYNCFS_FILES_MIN
             && system::try_sync_file_system(&self.resolve_path(&paths[0]))
@@ -88,8 +90,9 @@ fn to_change_stamp(meta: &fs::Metadata) -> u64 {
     (meta.ctime() << 30 | meta.ctime_nsec()).cast_unsigned()
 }
 
-/// Drops a large file from the page cache, after its sync. Otherwise one large upload would replace the database and
-/// all small objects there. The next block also gets the same pages, which is cheaper than reclaiming others.
+/// Drops a large file from the page cache, after its sync. Otherwise one large upload would replace
+/// the database and all small objects there. The next block also gets the same pages, which is
+/// cheaper than reclaiming others.
 fn drop_from_page_cache(path: &Path) -> io::Result<()> {
     if fs::metadata(path)?.len() >= UNCACHED_BLOCK_MIN as u64 {
         system::drop_from_page_cache(path)?;
@@ -124,7 +127,8 @@ fn write_private_file(path: &Path, bytes: &[u8], flags: OFlags) -> io::Result<()
     create_private_file(path, flags)?.write_all(bytes)
 }
 
-/// The free inodes beyond the reserve. File systems without a limit, such as btrfs, report a total of zero.
+/// The free inodes beyond the reserve. File systems without a limit, such as btrfs, report a total
+/// of zero.
 pub fn subtract_inode_reserve(total: u64, free: u64) -> u64 {
     /// More than all concurrent writes of blocks can overdraw.
     const RESERVE_MAX: u64 = 1024;
@@ -163,8 +167,8 @@ pub fn sync_dir(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// On FUSE, syncs files of one file system again after their renaming, because [`sync_dir`] may do nothing there. ext4,
-/// XFS and btrfs below it then store the new names, too.
+/// On FUSE, syncs files of one file system again after their renaming, because [`sync_dir`] may do
+/// nothing there. ext4, XFS and btrfs below it then store the new names, too.
 fn sync_renamed(paths: &[PathBuf]) -> io::Result<()> {
     match paths.first() {
         Some(first) if system::is_on_fuse(first)? => {
@@ -205,13 +209,13 @@ pub fn create_dirs(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Replaces a small file, with access for the owner only. After a crash, either the old one or the new one exists,
-/// complete.
+/// Replaces a small file, with access for the owner only. After a crash, either the old one or the
+/// new one exists, complete.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let tmp = path.with_added_extension("tmp");
     let mut file = create_private_file(&tmp, OFlags::empty())?;
-    // The page cache of Linux keeps a large write as one unit, and some file systems write all of it again after a small
-    // change, as in the journal.
+    // The page cache of Linux keeps a large write as one unit, and some file systems write all of
+    // it again after a small change, as in the journal.
     bytes.chunks(4 << 10).try_for_each(|piece| file.write_all(piece))?;
     file.sync_all()?;
     fs::rename(&tmp, path)?;
@@ -219,8 +223,8 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_dir(parent_dir(path))
 }
 
-/// Like [`replace_file`]. On a full disk, it overwrites the file in place, which needs no inode and usually no space. A crash may
-/// then damage the file.
+/// Like [`replace_file`]. On a full disk, it overwrites the file in place, which needs no inode and
+/// usually no space. A crash may then damage the file.
 pub fn replace_or_overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     match replace_file(path, bytes) {
         Err(error) if is_full(&error) && path.try_exists()? => {
@@ -360,7 +364,8 @@ impl Disk for StdDisk {
         Ok(found)
     }
 
-    /// ext4, XFS and btrfs put the bytes of a file near its inode, or allocate both in the same order.
+    /// ext4, XFS and btrfs put the bytes of a file near its inode, or allocate both in the same
+    /// order.
     fn scan(&self, path: &str, visit: &mut dyn FnMut(&str, u64)) -> Result<(), DiskError> {
         let entries = if_found(fs::read_dir(self.resolve_path(path))).map_err(to_disk_error)?;
         for item in entries.into_iter().flatten() {
@@ -386,7 +391,8 @@ mod tests {
 
     use super::*;
 
-    /// Like FUSE, `/proc` answers `syncfs` with success and does nothing. Unlike it, it refuses the sync of a file.
+    /// Like FUSE, `/proc` answers `syncfs` with success and does nothing. Unlike it, it refuses the
+    /// sync of a file.
     #[test]
     #[cfg(target_os = "linux")]
     fn files_are_synced_singly_where_syncfs_is_unreliable() {

@@ -29,7 +29,8 @@ use crate::{
     runtime::{Runtime, race, sleep},
 };
 
-/// From this many effects under way, a task gets all answers that are ready at once. Below it, a step costs little.
+/// From this many effects under way, a task gets all answers that are ready at once. Below it, a
+/// step costs little.
 const BATCH_FROM: usize = 64;
 
 /// The result of an effect, and the body reader if the effect has borrowed it.
@@ -276,16 +277,17 @@ impl<R: Runtime> Driver<'_, R> {
                 .is_some_and(|it| it.upload.holds_memory() || it.download.holds_memory())
     }
 
-    /// Abandons the effects that the task no longer waits for. A write that has its quorum does not wait until a busy
-    /// replica has room, because its blocks would fill the memory meanwhile. That replica gets the data later.
+    /// Abandons the effects that the task no longer waits for. A write that has its quorum does not
+    /// wait until a busy replica has room, because its blocks would fill the memory meanwhile. That
+    /// replica gets the data later.
     fn abandon_unneeded(&mut self, task: &Task) {
         for flight in self.pending.iter_mut() {
             flight.abandon_on_drop.take_if(|_| !task.is_waiting_for(flight.id));
         }
     }
 
-    /// Lets the task's remaining effects continue in the background. Each ends after a peer's timeout, or as soon as
-    /// the own disk allows.
+    /// Lets the task's remaining effects continue in the background. Each ends after a peer's
+    /// timeout, or as soon as the own disk allows.
     async fn detach_pending(&mut self) {
         if self.pending.is_empty() {
             return;

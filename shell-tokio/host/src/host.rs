@@ -61,7 +61,8 @@ pub struct Host<R: Runtime> {
     pub runtime: R,
     /// Bounds concurrent scans and listings: each occupies a thread while it runs.
     pub scan_permits: Arc<Semaphore>,
-    /// The same for objects that are read from the disk. Separate, so that they do not wait for scans.
+    /// The same for objects that are read from the disk. Separate, so that they do not wait for
+    /// scans.
     pub lookup_permits: Arc<Semaphore>,
     pub snapshots: Arc<Snapshots>,
     /// Bounds the reads of snapshots, so that a hung disk takes no more threads.
@@ -120,7 +121,8 @@ impl<R: Runtime> Host<R> {
         })
     }
 
-    /// Performs an effect on this node or on another one. At a busy node, it is given up when `abandoned` is ready.
+    /// Performs an effect on this node or on another one. At a busy node, it is given up when
+    /// `abandoned` is ready.
     pub async fn perform_at(
         self: &Arc<Self>,
         at: NodeId,
@@ -412,7 +414,8 @@ impl<R: Runtime> Host<R> {
     }
 }
 
-/// Drives a job of the node. It counts as done even if it panics, and the node starts it again when it is due.
+/// Drives a job of the node. It counts as done even if it panics, and the node starts it again when
+/// it is due.
 async fn run_job<R: Runtime>(host: Arc<Host<R>>, id: EffectId, task: Task) {
     let host = DropGuard::new(host, |host| {
         if host.stopping.load(Ordering::Relaxed) {

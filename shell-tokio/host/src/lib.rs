@@ -1,4 +1,5 @@
-//! The IO of both daemons: files, locks, threads, clocks, connections. It is generic over the runtime.
+//! The IO of both daemons: files, locks, threads, clocks, connections. It is generic over the
+//! runtime.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may use `Path::exists`"))]

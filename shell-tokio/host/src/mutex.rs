@@ -1,4 +1,5 @@
-//! A mutex that ignores poisoning: a panic ends one request or job, and must not fail all later ones.
+//! A mutex that ignores poisoning: a panic ends one request or job, and must not fail all later
+//! ones.
 
 use std::sync::{MutexGuard, PoisonError};
 

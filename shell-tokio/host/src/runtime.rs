@@ -36,8 +36,8 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// Runs a task to its end. A panic ends only this task.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static);
 
-    /// Like [`Runtime::spawn`], for the task of a connection. A runtime that keeps tasks on the thread that has started
-    /// them must spread these over its threads.
+    /// Like [`Runtime::spawn`], for the task of a connection. A runtime that keeps tasks on the
+    /// thread that has started them must spread these over its threads.
     fn spawn_connection(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn(task);
     }
@@ -75,14 +75,16 @@ pub trait Runtime: Clone + Send + Sync + 'static {
         listener: &Self::Listener,
     ) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 
-    /// Converts a non-blocking socket that has begun to connect, once it is writable: connected, or failed.
+    /// Converts a non-blocking socket that has begun to connect, once it is writable: connected, or
+    /// failed.
     fn wait_for_connect(stream: TcpStream)
     -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
     /// The file descriptor of a connection.
     fn socket_fd(stream: &Self::Stream) -> BorrowedFd<'_>;
 
-    /// Appends received bytes to `input`, and returns their number. Allocates no memory while there are none.
+    /// Appends received bytes to `input`, and returns their number. Allocates no memory while there
+    /// are none.
     fn poll_read(
         stream: &Self::Stream,
         cx: &mut Context<'_>,
@@ -100,7 +102,8 @@ pub async fn accept_next<R: Runtime>(
             Ok(accepted) => return accepted,
             Err(error) => log::warn!("cannot accept {what}: {error}"),
         }
-        // Out of descriptors, or the other end disconnected first. An immediate retry would not help.
+        // Out of descriptors, or the other end disconnected first. An immediate retry would not
+        // help.
         R::sleep_until(time::Instant::now() + Duration::from_millis(50)).await;
     }
 }
@@ -124,7 +127,8 @@ pub async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output 
     .await
 }
 
-/// Polls a request's work within the task of its connection. A panic, which is logged already, ends only that work.
+/// Polls a request's work within the task of its connection. A panic, which is logged already, ends
+/// only that work.
 pub fn poll_catching_panic<F>(work: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<()>
 where
     F: Future<Output = ()> + ?Sized,
@@ -154,8 +158,8 @@ pub async fn timeout<R: Runtime, T>(limit: Duration, future: impl Future<Output 
     race(async { Some(future.await) }, late).await
 }
 
-/// The timer of a connection, whose deadline moves often. The runtime's timer is set only when it has fired or would be
-/// late.
+/// The timer of a connection, whose deadline moves often. The runtime's timer is set only when it
+/// has fired or would be late.
 pub struct Deadline<R: Runtime> {
     clock: Clock,
     timer: Option<R::Timer>,
@@ -169,7 +173,8 @@ impl<R: Runtime> Deadline<R> {
         Self { clock, timer: None, armed: None }
     }
 
-    /// Ready once the timer has fired. That may be before `until`, if the timer was set for an earlier deadline.
+    /// Ready once the timer has fired. That may be before `until`, if the timer was set for an
+    /// earlier deadline.
     pub fn poll(&mut self, cx: &mut Context<'_>, until: Option<Instant>) -> Poll<()> {
         let Some(until) = until else { return Poll::Pending };
         let at = self.clock.to_std(until);

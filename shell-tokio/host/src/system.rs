@@ -1,5 +1,6 @@
-//! All that differs between operating systems. `linux` has the calls that only Linux offers. `portable` has the same
-//! functions for macOS and FreeBSD, which are slower, and as safe. The tests run both on Linux.
+//! All that differs between operating systems. `linux` has the calls that only Linux offers.
+//! `portable` has the same functions for macOS and FreeBSD, which are slower, and as safe. The
+//! tests run both on Linux.
 
 #[cfg(target_os = "linux")]
 mod linux;
@@ -12,7 +13,8 @@ pub use linux::*;
 #[cfg(not(target_os = "linux"))]
 pub use portable::*;
 
-/// Whether a read has found all its bytes in the kernel's page cache; `None` if the system does not tell.
+/// Whether a read has found all its bytes in the kernel's page cache; `None` if the system does not
+/// tell.
 pub type CacheHit = Option<bool>;
 
 #[cfg(test)]

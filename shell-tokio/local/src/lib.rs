@@ -1,4 +1,5 @@
-//! The node of this machine: its directory, and the user whose files it has. `mews` and both daemons use the same rules.
+//! The node of this machine: its directory, and the user whose files it has. `mews` and both
+//! daemons use the same rules.
 //!
 //! It also wraps the calls to the C library for `mews-host`, which forbids unsafe code.
 
@@ -29,7 +30,8 @@ pub fn examine(path: impl AsRef<Path>) -> io::Result<Option<fs::Metadata>> {
     }
 }
 
-/// False only if the path certainly does not exist. For callers that use the path next, and so report its error.
+/// False only if the path certainly does not exist. For callers that use the path next, and so
+/// report its error.
 pub fn may_exist(path: impl AsRef<Path>) -> bool {
     !matches!(examine(path), Ok(None))
 }
@@ -61,9 +63,11 @@ pub fn has_package_config() -> bool {
     }
 }
 
-/// The user who has last started the node with these metadata and data directories. Opens nothing in them.
+/// The user who has last started the node with these metadata and data directories. Opens nothing
+/// in them.
 ///
-/// Each start replaces [`plan::OWNER_FILE`]. The directories' own owners would not tell that root runs the daemon.
+/// Each start replaces [`plan::OWNER_FILE`]. The directories' own owners would not tell that root
+/// runs the daemon.
 pub fn find_node_user(dirs: impl IntoIterator<Item: AsRef<Path>>) -> Option<User> {
     dirs.into_iter().find_map(|dir| User::find_file_owner(&dir.as_ref().join(plan::OWNER_FILE)))
 }
@@ -73,8 +77,8 @@ pub fn find_folder_user(dir: &str) -> Option<User> {
     find_node_user([plan::META_DIR, plan::DATA_DIR].map(|name| Path::new(dir).join(name)))
 }
 
-/// Replaces the contents `old` of a configuration file, and keeps its owner, its mode and its links. Its directory may be
-/// read-only, as for a package or a container.
+/// Replaces the contents `old` of a configuration file, and keeps its owner, its mode and its
+/// links. Its directory may be read-only, as for a package or a container.
 pub fn write_in_place(file: &File, old: &[u8], new: &[u8]) -> io::Result<()> {
     let write = |bytes: &[u8]| {
         file.write_all_at(bytes, 0)?;

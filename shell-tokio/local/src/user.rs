@@ -1,6 +1,8 @@
-//! Lets a command under `sudo` continue as the user whose files it changes. Files of root would stop that user's service.
+//! Lets a command under `sudo` continue as the user whose files it changes. Files of root would
+//! stop that user's service.
 //!
-//! Nothing here changes the owner of a file: in a folder of another user, root could be led to any file by a link.
+//! Nothing here changes the owner of a file: in a folder of another user, root could be led to any
+//! file by a link.
 
 use std::{
     ffi::CString,
@@ -31,12 +33,14 @@ pub fn is_root() -> bool {
 }
 
 impl User {
-    /// The owner of a directory that the operator has named. `None` if it does not exist, or is out of reach.
+    /// The owner of a directory that the operator has named. `None` if it does not exist, or is out
+    /// of reach.
     pub fn find_owner(path: &Path) -> Option<Self> {
         fs::metadata(path).ok().map(Self::from_metadata)
     }
 
-    /// The same for a file of a node or a backup. It follows no link, with which the file's user could choose another one.
+    /// The same for a file of a node or a backup. It follows no link, with which the file's user
+    /// could choose another one.
     pub fn find_file_owner(path: &Path) -> Option<Self> {
         fs::symlink_metadata(path).ok().map(Self::from_metadata)
     }
@@ -63,7 +67,8 @@ impl User {
         self.read_account().name.trim_start_matches('#').to_owned()
     }
 
-    /// Continues as this user for good, if the process is root. Returns whether its identity has changed.
+    /// Continues as this user for good, if the process is root. Returns whether its identity has
+    /// changed.
     pub fn assume(self) -> Result<bool, String> {
         if self.is_root() || !is_root() {
             return Ok(false);
@@ -78,10 +83,12 @@ impl User {
         }
     }
 
-    /// Whether this user cannot reach the mount that has `path`, and so has not written the files that it owns there. sshfs
-    /// shows the owners of another machine, and admits only the user who has mounted it. Only root can find out.
+    /// Whether this user cannot reach the mount that has `path`, and so has not written the files
+    /// that it owns there. sshfs shows the owners of another machine, and admits only the user who
+    /// has mounted it. Only root can find out.
     ///
-    /// Only the mount itself and root's folders above it count. Users could close their own to keep a command with root.
+    /// Only the mount itself and root's folders above it count. Users could close their own to keep
+    /// a command with root.
     pub fn is_locked_out(self, path: &Path) -> bool {
         let Some(mount) = find_mount_point(path) else { return false };
         let Ok(opened) = fs::File::open(&mount) else { return false };
@@ -92,7 +99,8 @@ impl User {
         let Account { gid, groups, .. } = self.read_account();
         let mut status = 0;
         // A change of identity is final, so a child tries it.
-        // SAFETY: the child only makes system calls with memory from before the fork, and never returns.
+        // SAFETY: the child only makes system calls with memory from before the fork, and never
+        // returns.
         let has_answer = unsafe {
             let child = libc::fork();
             if child == 0 {
@@ -143,7 +151,8 @@ fn find_mount_point(path: &Path) -> Option<PathBuf> {
 
 /// The user comes last, because only root may change its groups.
 fn set_identity(uid: u32, gid: u32, groups: &[u32]) -> io::Result<()> {
-    // SAFETY: the pointer and the length are those of a live slice. The C library applies each call to all threads.
+    // SAFETY: the pointer and the length are those of a live slice. The C library applies each call
+    // to all threads.
     let has_failed = unsafe {
         libc::setgroups(groups.len() as _, groups.as_ptr()) != 0
             || libc::setgid(gid) != 0

@@ -1,8 +1,8 @@
 //! Looks up host names, for the daemons and the command line.
 //!
-//! A static glibc loads the modules that `/etc/nsswitch.conf` names, and with them the machine's own glibc. The program
-//! crashes if the versions differ. So static programs only read `/etc/hosts` and ask DNS, and leave the modules to the
-//! machine's `getent`.
+//! A static glibc loads the modules that `/etc/nsswitch.conf` names, and with them the machine's
+//! own glibc. The program crashes if the versions differ. So static programs only read `/etc/hosts`
+//! and ask DNS, and leave the modules to the machine's `getent`.
 
 use std::{
     io,

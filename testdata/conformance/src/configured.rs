@@ -66,7 +66,8 @@ fn serve_opens_a_store_created_by_quickstart(binary: &Path) {
     assert_eq!(signed::get(&daemon, "more").body, b"from serve");
 }
 
-/// With and without `metadata_fsync`, a kill loses nothing, and a clean stop leaves a complete database without a journal.
+/// With and without `metadata_fsync`, a kill loses nothing, and a clean stop leaves a complete
+/// database without a journal.
 fn a_killed_process_loses_no_change(binary: &Path) {
     let mut daemon = Daemon::start(binary);
     let journal = daemon.dir().join("meta/journal");

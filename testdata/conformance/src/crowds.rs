@@ -1,4 +1,5 @@
-//! Idle and paused clients make room at the limits of visitors and downloads, and the trace names each cut.
+//! Idle and paused clients make room at the limits of visitors and downloads, and the trace names
+//! each cut.
 
 use std::{
     io::{self, Write},
@@ -87,7 +88,8 @@ fn count_refused(daemon: &Daemon, api: &str) -> f64 {
     read_metric(daemon, &format!("mews_connections_refused_total{labels}"))
 }
 
-/// Repeats a refused request. None may succeed before a download that began at `began` can count as silent.
+/// Repeats a refused request. None may succeed before a download that began at `began` can count as
+/// silent.
 fn wait_for_replacement(began: Instant, request: impl Fn() -> u16) {
     loop {
         match request() {

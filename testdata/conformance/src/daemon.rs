@@ -33,7 +33,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The highest limit of open files that every release of macOS accepts.
 const OPEN_FILES_WANTED: u64 = 10_240;
 
-/// A running daemon with its own directory. Killed when dropped, and the test fails if the daemon has panicked.
+/// A running daemon with its own directory. Killed when dropped, and the test fails if the daemon
+/// has panicked.
 #[derive(Debug)]
 pub struct Daemon {
     binary: PathBuf,
@@ -59,7 +60,8 @@ impl Daemon {
         Self::launch_with(binary.as_ref(), Arc::new(dir), args, to_owned_pairs(env_vars))
     }
 
-    /// Starts `binary` with these arguments, which refer to this directory, and waits until it serves.
+    /// Starts `binary` with these arguments, which refer to this directory, and waits until it
+    /// serves.
     pub fn launch(binary: &Path, dir: Arc<TempDir>, args: Vec<String>) -> Self {
         Self::launch_with(binary, dir, args, Vec::new())
     }
@@ -196,12 +198,14 @@ impl Daemon {
         self.child.id()
     }
 
-    /// Starts a killed daemon with the same directory, and does not wait until it serves. Its output is piped.
+    /// Starts a killed daemon with the same directory, and does not wait until it serves. Its
+    /// output is piped.
     pub fn spawn_again(&self) -> Child {
         build_command(&self.binary, &self.args).spawn().expect("the daemon's binary runs")
     }
 
-    /// Starts a killed daemon with the same directory, and kills it again after this time, ready or not.
+    /// Starts a killed daemon with the same directory, and kills it again after this time, ready or
+    /// not.
     pub fn kill_during_start(&self, after: Duration) {
         let mut child = self.spawn_again();
         thread::sleep(after);
@@ -225,8 +229,8 @@ impl Daemon {
         self.start_again();
     }
 
-    /// The same with a new file for the directories of this daemon, free ports, these options, and `more`, which follows
-    /// those of `[s3_api]`. Returns the file.
+    /// The same with a new file for the directories of this daemon, free ports, these options, and
+    /// `more`, which follows those of `[s3_api]`. Returns the file.
     pub fn restart_with(&mut self, options: &str, more: &str) -> PathBuf {
         let dir = self.dir().display();
         let text = format!(
@@ -273,7 +277,8 @@ impl Daemon {
         }
     }
 
-    /// Starts a second daemon with the same directory. Returns whether it succeeded, and its output.
+    /// Starts a second daemon with the same directory. Returns whether it succeeded, and its
+    /// output.
     pub fn start_second_instance(&self) -> (bool, String) {
         let child =
             build_command(&self.binary, &self.args).output().expect("the daemon's binary runs");
@@ -281,8 +286,9 @@ impl Daemon {
         (child.status.success(), String::from_utf8_lossy(&text).into_owned())
     }
 
-    /// The present and the maximum resident memory, in bytes, without the mapped program. Its size varies with the build.
-    /// Both are zero outside Linux, so tests check their bounds of memory only there.
+    /// The present and the maximum resident memory, in bytes, without the mapped program. Its size
+    /// varies with the build. Both are zero outside Linux, so tests check their bounds of memory
+    /// only there.
     pub fn memory_usage(&self) -> (u64, u64) {
         if !cfg!(target_os = "linux") {
             return (0, 0);
@@ -327,7 +333,8 @@ pub(crate) fn quickstart_args(dir: &Path) -> Vec<String> {
     args
 }
 
-/// The tests share one process, and together open more sockets than the 256 that macOS allows by default.
+/// The tests share one process, and together open more sockets than the 256 that macOS allows by
+/// default.
 fn raise_open_file_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let wanted = maximum.unwrap_or(u64::MAX).min(OPEN_FILES_WANTED);
@@ -345,7 +352,8 @@ fn to_owned_pairs(env_vars: &[(&str, &str)]) -> Vec<(String, String)> {
 fn build_command(binary: &Path, args: &[String]) -> Command {
     let mut command = Command::new(binary);
     command.args(args);
-    // The disk of the machine may be nearly full. That must not be a problem of the daemon under test.
+    // The disk of the machine may be nearly full. That must not be a problem of the daemon under
+    // test.
     command.env("MEWSD_NO_DISK_WARNING", "1");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command

@@ -309,7 +309,8 @@ fn damaged_page_is_named_and_other_objects_are_exported(binary: &Path) {
     let file = File::options().write(true).open(&path);
     let file = file.expect("a file");
     for (number, page) in bytes.chunks(PAGE).enumerate() {
-        // The first byte of a leaf is 1. It stays, because redb with its assertions checks it in all pages at its start.
+        // The first byte of a leaf is 1. It stays, because redb with its assertions checks it in
+        // all pages at its start.
         if page[0] == 1 && page.windows(6).any(|window| window == b"050-xx") {
             file.write_all_at(&[0xff; PAGE - 4], (number * PAGE + 4) as u64).expect("a file");
         }

@@ -1,10 +1,13 @@
-//! Black-box tests that both Mews daemons must pass. They start the programs and know nothing of their internals.
+//! Black-box tests that both Mews daemons must pass. They start the programs and know nothing of
+//! their internals.
 //!
-//! All of them are in one test program, so that the waiting times of some overlap with the work of others.
+//! All of them are in one test program, so that the waiting times of some overlap with the work of
+//! others.
 
 #![cfg(any(test, doc))]
 
-/// Makes two tests of each function `fn(binary: &Path)`: `tokio::NAME` with `mewsd`, and `smol::NAME` with `mewsd-smol`.
+/// Makes two tests of each function `fn(binary: &Path)`: `tokio::NAME` with `mewsd`, and
+/// `smol::NAME` with `mewsd-smol`.
 macro_rules! test_both_daemons {
     ($($(#[cfg($condition:meta)])? $(#[ignore = $reason:tt])? $case:ident,)+) => {
         mod tokio {
@@ -21,7 +24,8 @@ macro_rules! test_both_daemons {
     };
 }
 
-/// The daemons share nearly all code, so the test of the second daemon is always ignored: by default, for `.ci/run`.
+/// The daemons share nearly all code, so the test of the second daemon is always ignored: by
+/// default, for `.ci/run`.
 macro_rules! test_smol_daemon {
     ($case:ident) => {
         test_smol_daemon!($case, "left to .ci/run");

@@ -54,7 +54,8 @@ pub(crate) fn run_to_exit(binary: &Path, args: &[&str]) -> Output {
     Command::new(binary).args(args).output().expect("the daemon's binary runs")
 }
 
-/// Runs the daemon with invalid arguments. It must fail with this exit code. Returns its output on stderr.
+/// Runs the daemon with invalid arguments. It must fail with this exit code. Returns its output on
+/// stderr.
 pub(crate) fn expect_exit(binary: &Path, args: &[&str], code: i32) -> String {
     let output = run_to_exit(binary, args);
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -255,7 +256,8 @@ fn a_stop_whose_last_checkpoint_fails_exits_with_1(binary: &Path) {
 }
 
 fn a_full_port_makes_room_for_tenants_and_for_visitors(binary: &Path) {
-    // With this limit of descriptors, the daemon allows sixteen connections to the S3 API, and four to websites.
+    // With this limit of descriptors, the daemon allows sixteen connections to the S3 API, and four
+    // to websites.
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -n 144 && exec \"$0\" \"$@\""]).arg(binary);

@@ -93,8 +93,8 @@ pub(crate) fn get_admin(daemon: &Daemon, target: &str, token: Option<&str>) -> R
     response
 }
 
-/// The metrics, once all background measurements are done and all earlier requests are counted, which happens after
-/// their answers.
+/// The metrics, once all background measurements are done and all earlier requests are counted,
+/// which happens after their answers.
 fn wait_for_metrics(daemon: &Daemon) -> String {
     let began = Instant::now();
     loop {
@@ -120,7 +120,8 @@ fn wait_for_metrics(daemon: &Daemon) -> String {
     }
 }
 
-/// The documented metrics that the page lacks, except those of a backup, a certificate, a webhook or a second zone.
+/// The documented metrics that the page lacks, except those of a backup, a certificate, a webhook
+/// or a second zone.
 fn list_absent_families(page: &str) -> Vec<&'static str> {
     let exported = parse_samples(page).filter_map(|(series, _)| find_family(series));
     let mut present: BTreeSet<_> = exported.map(|family| family.name).collect();

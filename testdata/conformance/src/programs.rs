@@ -27,7 +27,8 @@ pub fn target_dir() -> &'static Path {
     BINARY_DIR.parent().expect("a profile's folder is in another one")
 }
 
-/// Brings the programs up to date: a test cannot depend on the programs of other packages. Returns their folder.
+/// Brings the programs up to date: a test cannot depend on the programs of other packages. Returns
+/// their folder.
 fn build_programs() -> PathBuf {
     let test_program = env::current_exe().expect("the path of this program");
     // target/PROFILE/build/PACKAGE/HASH/out/NAME
@@ -38,10 +39,11 @@ fn build_programs() -> PathBuf {
         None => panic!("{} is in no profile's folder", test_program.display()),
     };
     let mut build = Command::new(env!("CARGO"));
-    // Examples enable the features of dev-dependencies, as tests do. So this reuses the build of `cargo test --workspace`.
+    // Examples enable the features of dev-dependencies, as tests do. So this reuses the build of
+    // `cargo test --workspace`.
     build.args(["build", "--quiet", "--workspace", "--bins", "--examples", "--profile", profile]);
-    // Cargo passes variables about its package to a test. A build script that reads them would find them changed, and
-    // cause a rebuild of all its dependents.
+    // Cargo passes variables about its package to a test. A build script that reads them would find
+    // them changed, and cause a rebuild of all its dependents.
     let of_package = |name: &str| {
         ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|of| name.starts_with(of))
     };

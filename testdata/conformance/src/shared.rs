@@ -6,8 +6,8 @@ use std::{
     sync::{Arc, Mutex, PoisonError, Weak},
 };
 
-/// One fixture for each daemon's binary. It ends with the last test that uses it: a static is never dropped, so a strong
-/// reference would leave a process behind.
+/// One fixture for each daemon's binary. It ends with the last test that uses it: a static is never
+/// dropped, so a strong reference would leave a process behind.
 pub struct SharedFixture<T>(Mutex<BTreeMap<PathBuf, Weak<T>>>);
 
 impl<T> SharedFixture<T> {

@@ -1,5 +1,5 @@
-//! Presigned requests: their targets fit into raw bytes. This code signs independently of the core, so that each checks
-//! the other.
+//! Presigned requests: their targets fit into raw bytes. This code signs independently of the core,
+//! so that each checks the other.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/sigv4-query-string-auth.html>
 
@@ -34,8 +34,9 @@ pub struct BucketAccess<'a> {
 pub(crate) const DEFAULT_ACCESS: BucketAccess<'static> =
     BucketAccess { id: ACCESS_KEY, secret: SECRET_KEY, bucket: BUCKET };
 
-/// The target of a request for `key` in the bucket, valid for a minute. `?` and an encoded query may follow `key`. The
-/// request must have `headers` (names in lower case, in order, none before `host`), which are signed too.
+/// The target of a request for `key` in the bucket, valid for a minute. `?` and an encoded query
+/// may follow `key`. The request must have `headers` (names in lower case, in order, none before
+/// `host`), which are signed too.
 pub fn presign_target(
     daemon: &Daemon,
     method: &str,

@@ -85,7 +85,8 @@ fn oldest_silent_rpc_connection_is_closed_at_the_handshake_limit(binary: &Path) 
     assert!(!closed(newest) || began.elapsed() > Duration::from_secs(9), "the newest was closed");
 }
 
-/// As many clients stall as there are buffers. Without a limit to that, no other client would be served for 30 s.
+/// As many clients stall as there are buffers. Without a limit to that, no other client would be
+/// served for 30 s.
 fn stalled_clients_cannot_exhaust_the_block_buffers(binary: &Path) {
     let daemon = &Daemon::start_with(binary, &[("MEWS_MEMORY_LIMIT", "256MiB")]);
     let body = vec![7; MIB];

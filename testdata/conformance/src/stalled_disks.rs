@@ -1,4 +1,5 @@
-//! A node with two data directories, of which one does not answer. Opening a named pipe blocks, like a read of such a disk.
+//! A node with two data directories, of which one does not answer. Opening a named pipe blocks,
+//! like a read of such a disk.
 
 use std::{
     fs,
@@ -22,7 +23,8 @@ static BODY: [u8; 100_000] = [1; 100_000];
 /// Longer than a node takes to skip a directory.
 const STALL: Duration = Duration::from_secs(4);
 
-/// Replaces the block of the object `stalled` by a pipe, and returns its path. The file moves to `original`.
+/// Replaces the block of the object `stalled` by a pipe, and returns its path. The file moves to
+/// `original`.
 fn start_with_stalled_block(binary: &Path) -> (Daemon, PathBuf) {
     let mut daemon = Daemon::start(binary);
     assert_eq!(signed::put(&daemon, "stalled", &BODY).status, 200);

@@ -32,7 +32,8 @@ test_both_daemons! {
     websites_and_the_s3_api_have_a_shared_port,
 }
 
-/// Starts a daemon with a self-signed certificate and the object `kept`. Returns it, and its address for HTTPS.
+/// Starts a daemon with a self-signed certificate and the object `kept`. Returns it, and its
+/// address for HTTPS.
 fn start_with_tls(binary: &Path) -> (Daemon, SocketAddr) {
     let mut daemon = Daemon::start(binary);
     let dir = daemon.dir().display().to_string();
@@ -155,7 +156,8 @@ fn a_replaced_certificate_is_used_without_a_restart(binary: &Path) {
     assert!(connect_tls(address, &first).is_err(), "the old certificate is still in use");
 }
 
-/// TLS buffers bytes that hyper considers sent. Also, a connection without a handshake must not delay the shutdown.
+/// TLS buffers bytes that hyper considers sent. Also, a connection without a handshake must not
+/// delay the shutdown.
 fn shutdown_flushes_buffered_tls_responses(binary: &Path) {
     let (mut daemon, address) = start_with_tls(binary);
     let trusted = &read_certificate(&daemon);
@@ -227,7 +229,8 @@ pub(crate) fn handshake_by_ip(
     tls_handshake(stream, ServerName::from(address.ip()), certificate)
 }
 
-/// Begins TLS with a server that must have this name, and this certificate or one that it has signed.
+/// Begins TLS with a server that must have this name, and this certificate or one that it has
+/// signed.
 pub(crate) fn tls_handshake(
     stream: TcpStream,
     name: ServerName<'static>,

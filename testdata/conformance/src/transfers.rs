@@ -1,5 +1,6 @@
-//! Objects with many blocks, over stalling and breaking connections. Acknowledged writes are complete and last; others
-//! leave no trace. Memory is bounded regardless of the size of objects and the number of waiting clients.
+//! Objects with many blocks, over stalling and breaking connections. Acknowledged writes are
+//! complete and last; others leave no trace. Memory is bounded regardless of the size of objects
+//! and the number of waiting clients.
 
 use std::{
     io::{Read, Write},
@@ -193,7 +194,8 @@ fn stalled_transfers_delay_no_other_client(binary: &Path) {
     expect_object(daemon, "beside", b"hello");
     assert!(began.elapsed() < Duration::from_secs(5), "it took {:?}", began.elapsed());
     let (_, most) = daemon.memory_usage();
-    // A stalled writer holds the block that it has begun, a reader two or three. Some buffers come on top.
+    // A stalled writer holds the block that it has begun, a reader two or three. Some buffers come
+    // on top.
     let allowed = 6 * (MIB + 4 * MIB) as u64 + (8 << 20);
     assert!(most < before + allowed, "{} MiB of memory", most >> 20);
     drop((writers, readers));

@@ -83,7 +83,8 @@ pub(crate) fn enable_website(daemon: &Daemon) {
     );
 }
 
-/// Starts a daemon whose bucket is a website with the pages `/` and `/blog/`. Its error document does not exist yet.
+/// Starts a daemon whose bucket is a website with the pages `/` and `/blog/`. Its error document
+/// does not exist yet.
 fn start_website(binary: &Path) -> Daemon {
     let daemon = Daemon::start(binary);
     put_object(&daemon, "index.html", b"<h1>home</h1>");

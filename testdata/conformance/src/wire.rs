@@ -1,4 +1,5 @@
-//! Raw connections: sends bytes unchanged, and splits the received bytes into responses by the rules of RFC 9112 § 6.3.
+//! Raw connections: sends bytes unchanged, and splits the received bytes into responses by the
+//! rules of RFC 9112 § 6.3.
 
 use std::{
     io::{Read, Write},
@@ -8,8 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A connection. A separate thread reads, as in a real client. So an answer that arrives during a send is not lost to a
-/// reset.
+/// A connection. A separate thread reads, as in a real client. So an answer that arrives during a
+/// send is not lost to a reset.
 #[derive(Debug)]
 pub struct RawConnection {
     stream: TcpStream,
@@ -85,7 +86,8 @@ impl RawConnection {
         Some(Self { stream, inbox })
     }
 
-    /// Sends these bytes. Returns whether the peer accepted them all. If it closes instead, only its answer matters.
+    /// Sends these bytes. Returns whether the peer accepted them all. If it closes instead, only
+    /// its answer matters.
     pub fn send(&mut self, bytes: &[u8]) -> bool {
         self.stream.write_all(bytes).is_ok()
     }
@@ -149,8 +151,8 @@ impl Inbox {
     }
 }
 
-/// Splits one response off the front of `bytes`. Returns it with its length in bytes. If `last`, no more bytes will
-/// arrive, so an incomplete body is returned as it is.
+/// Splits one response off the front of `bytes`. Returns it with its length in bytes. If `last`, no
+/// more bytes will arrive, so an incomplete body is returned as it is.
 fn parse_response(bytes: &[u8], head_only: bool, last: bool) -> Option<(Response, usize)> {
     let head_len = bytes.windows(4).position(|window| window == b"\r\n\r\n")? + 4;
     let head = String::from_utf8_lossy(&bytes[..head_len]);
@@ -184,8 +186,8 @@ fn parse_response(bytes: &[u8], head_only: bool, last: bool) -> Option<(Response
     (whole || last).then_some((response, head_len + used))
 }
 
-/// Joins chunks. Returns the body so far, the number of bytes used, and whether the body has ended. Trailers are not
-/// supported.
+/// Joins chunks. Returns the body so far, the number of bytes used, and whether the body has ended.
+/// Trailers are not supported.
 fn decode_chunks(bytes: &[u8]) -> (Vec<u8>, usize, bool) {
     let mut body = Vec::new();
     let mut at = 0;

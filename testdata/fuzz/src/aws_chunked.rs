@@ -1,6 +1,8 @@
-//! Bodies in `aws-chunked`. The result does not depend on how a body is split, and has the declared length.
+//! Bodies in `aws-chunked`. The result does not depend on how a body is split, and has the declared
+//! length.
 //!
-//! The first three bytes choose the kind of framing, the declared length and the size of the pieces.
+//! The first three bytes choose the kind of framing, the declared length and the size of the
+//! pieces.
 
 use bytes::BytesMut;
 use mews_core::{

@@ -1,4 +1,5 @@
-//! Forms and their policies. The file is the bytes before the next delimiter, however the body is split.
+//! Forms and their policies. The file is the bytes before the next delimiter, however the body is
+//! split.
 //!
 //! The first line is the content type. The rest is taken both as a body and as a policy.
 

@@ -1,6 +1,7 @@
 //! The journal. Its records have consecutive numbers.
 //!
-//! The input is taken as a file, and as the body of a record. No fuzzer would guess a record's checksum.
+//! The input is taken as a file, and as the body of a record. No fuzzer would guess a record's
+//! checksum.
 
 use mews_core::store::journal::{self, SyncPolicy};
 

@@ -1,4 +1,5 @@
-//! Fuzz targets for the parsers of Mews: their properties, and a seed corpus. The README says how to fuzz.
+//! Fuzz targets for the parsers of Mews: their properties, and a seed corpus. The README says how
+//! to fuzz.
 
 #![forbid(unsafe_code)]
 

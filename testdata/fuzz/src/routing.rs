@@ -1,4 +1,5 @@
-//! Request heads: finding the operation, and the claim of a signature. A key that is accepted is within its limits.
+//! Request heads: finding the operation, and the claim of a signature. A key that is accepted is
+//! within its limits.
 
 use bytes::Bytes;
 use mews_core::{
@@ -25,7 +26,8 @@ pub fn check_input(input: &[u8]) {
     drop(verified.and_then(|verified| verified.open_decoder(&request)));
 }
 
-/// Reads a method and a target from the first line, and a header from each other one. HTTP's syntax is the shells' job.
+/// Reads a method and a target from the first line, and a header from each other one. HTTP's syntax
+/// is the shells' job.
 pub(crate) fn read_head(input: &[u8]) -> RequestHead {
     let split_line = |line: &[u8]| {
         let mut parts = line.splitn(2, |byte| *byte == b' ');

@@ -1,4 +1,5 @@
-//! Stored rows. In each table that accepts two rows, their merge is a row again, and merging it again changes nothing.
+//! Stored rows. In each table that accepts two rows, their merge is a row again, and merging it
+//! again changes nothing.
 //!
 //! The input is two rows, with a separator between them.
 

@@ -1,6 +1,8 @@
-//! Frames from a peer that knows the secret. Memory stays bounded, and each own request gets exactly one result.
+//! Frames from a peer that knows the secret. Memory stays bounded, and each own request gets
+//! exactly one result.
 //!
-//! The input is a list of steps: a byte for the action, a byte for a size, and for a record so many bytes of frames.
+//! The input is a list of steps: a byte for the action, a byte for a size, and for a record so many
+//! bytes of frames.
 
 use std::{collections::BTreeSet, time::Duration};
 

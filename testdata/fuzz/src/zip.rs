@@ -1,4 +1,5 @@
-//! ZIP archives, as `mews import` reads them from MinIO. None makes it panic, or exceed the fuzzer's limit of memory.
+//! ZIP archives, as `mews import` reads them from MinIO. None makes it panic, or exceed the
+//! fuzzer's limit of memory.
 
 // `mews` is a program without a library.
 #[path = "../../../cli/src/import/minio/zip.rs"]

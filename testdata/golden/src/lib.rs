@@ -1,6 +1,8 @@
-//! Golden files for the tests of all crates: `BLESS=1 cargo test --workspace` rewrites them. Also the sizes of [searches](search).
+//! Golden files for the tests of all crates: `BLESS=1 cargo test --workspace` rewrites them. Also
+//! the sizes of [searches](search).
 //!
-//! A crate of its own, because the core reads no files, not even behind a feature. All paths start at the top of the repository.
+//! A crate of its own, because the core reads no files, not even behind a feature. All paths start
+//! at the top of the repository.
 
 #![forbid(unsafe_code)]
 
@@ -88,8 +90,8 @@ fn format_diff(golden: &str, found: &str) -> String {
     format!("line {}:\n{}{}", same + 1, marked('-', old), marked('+', new))
 }
 
-/// Samples of released encodings, `name: hex` on a line each. Data in the field has these bytes, so `BLESS=1` adds new samples and
-/// never changes old ones.
+/// Samples of released encodings, `name: hex` on a line each. Data in the field has these bytes, so
+/// `BLESS=1` adds new samples and never changes old ones.
 pub struct EncodingSamples {
     path: &'static str,
     text: String,

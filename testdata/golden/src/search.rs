@@ -2,7 +2,8 @@
 //!
 //! A search has a quick size by default. With `FULL_SEARCH=1`, as in CI, it has its full size.
 
-/// Whether searches are quick. A quick search may miss rare cases, so only a full one asserts that it has met them.
+/// Whether searches are quick. A quick search may miss rare cases, so only a full one asserts that
+/// it has met them.
 pub fn is_quick() -> bool {
     !crate::is_switched_on("FULL_SEARCH")
 }

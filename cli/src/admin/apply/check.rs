@@ -1,4 +1,5 @@
-//! Finds the changes that the cluster would refuse, before the first one is made. The rules are the daemon's own.
+//! Finds the changes that the cluster would refuse, before the first one is made. The rules are the
+//! daemon's own.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +46,8 @@ pub fn check_changes(
     if mistakes.is_empty() { Ok(()) } else { Err(mistakes) }
 }
 
-/// The cluster after the changes so far. It identifies buckets and keys by their IDs, and new ones by their names in the file.
+/// The cluster after the changes so far. It identifies buckets and keys by their IDs, and new ones
+/// by their names in the file.
 struct ChangeChecker<'a> {
     current: &'a CurrentState,
     dir: &'a Path,

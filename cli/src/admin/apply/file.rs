@@ -49,7 +49,8 @@ pub struct DesiredKey {
     pub import: Option<(String, PathBuf)>,
 }
 
-/// Website settings. Those that the file does not name stay as they are, or have the cluster's defaults.
+/// Website settings. Those that the file does not name stay as they are, or have the cluster's
+/// defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DesiredWebsite {
     /// The object to serve for a folder.
@@ -70,7 +71,8 @@ pub struct DesiredBucket {
     pub max_objects: Option<Option<u64>>,
     /// The website settings; `None` inside disables the website.
     pub website: Option<Option<DesiredWebsite>>,
-    /// Prefixes of publicly readable keys, or all keys if there are no prefixes; `None` inside disables public access.
+    /// Prefixes of publicly readable keys, or all keys if there are no prefixes; `None` inside
+    /// disables public access.
     pub public: Option<Option<BTreeSet<String>>>,
     /// The origins of the file's own CORS rule, sorted. An empty list removes that rule.
     pub cors_origins: Option<Vec<String>>,
@@ -131,7 +133,8 @@ fn check_keys(reader: &mut ConfigReader, at: &str, table: Table, known: &[&str])
     }
 }
 
-/// The right header, if TOML has split the name in one such as `[buckets.www.example.org]` into tables.
+/// The right header, if TOML has split the name in one such as `[buckets.www.example.org]` into
+/// tables.
 fn quote_dotted_name(
     text: &str,
     at: &str,

@@ -156,7 +156,8 @@ fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<Current
         current.nodes = find::list_nodes(status);
         let layout = current.layout.insert(client.fetch(call::GetClusterLayout, &[])?);
         if layout.version == 0 {
-            // The first layout creates the cluster. Before it, there are no keys and buckets, and requests for them fail.
+            // The first layout creates the cluster. Before it, there are no keys and buckets, and
+            // requests for them fail.
             return Ok(current);
         }
         current.active_layouts = count_active_layouts(client);
@@ -220,7 +221,8 @@ fn read_keys(
     Ok(found)
 }
 
-/// From this number of buckets on, all are read at once: each `GetBucketInfo` reads every access key.
+/// From this number of buckets on, all are read at once: each `GetBucketInfo` reads every access
+/// key.
 const BULK_READ_MIN_BUCKETS: usize = 32;
 
 fn read_buckets(

@@ -1,4 +1,5 @@
-//! Nodes with the same host name. A machine or pod that loses its metadata comes back as a new node under its old name.
+//! Nodes with the same host name. A machine or pod that loses its metadata comes back as a new node
+//! under its old name.
 
 use mews_admin_api::api::GetClusterLayoutResponse;
 

@@ -212,7 +212,8 @@ fn plan_layout(wanted: &DesiredState, current: &CurrentState) -> Result<Vec<Chan
     Ok(changes)
 }
 
-/// Fails if there are staged changes that the file does not contain, because they would be applied too.
+/// Fails if there are staged changes that the file does not contain, because they would be applied
+/// too.
 fn check_staged_changes(
     changes: &[Change],
     layout: &GetClusterLayoutResponse,

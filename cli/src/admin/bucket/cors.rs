@@ -22,7 +22,8 @@ use crate::{
 
 const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
-/// Multipart uploads, range requests and form uploads fail in a browser unless the page can read these headers.
+/// Multipart uploads, range requests and form uploads fail in a browser unless the page can read
+/// these headers.
 const ESSENTIAL_HEADERS: [(&str, &str); 4] =
     [("PUT", "ETag"), ("GET", "Accept-Ranges"), ("GET", "Content-Range"), ("POST", "Location")];
 
@@ -62,7 +63,8 @@ fn allow_origin(client: &Client, bucket: &str, address: &str) -> Result<Output, 
         let mut rules = list_rules(bucket);
         match rules.iter_mut().find(|rule| **rule == added || **rule == outdated) {
             Some(rule) => rule.clone_from(&added),
-            // The first matching rule decides. At the end, the new one changes no request that works already.
+            // The first matching rule decides. At the end, the new one changes no request that
+            // works already.
             None => rules.push(added.clone()),
         }
         Ok(rules)
@@ -126,7 +128,8 @@ fn remove_origin(client: &Client, bucket: &str, address: &str) -> Result<Output,
 fn find_listed_origin(bucket: &GetBucketInfoResponse, address: &str) -> Result<String, Failure> {
     let rules = list_rules(bucket);
     let is_listed = |text: &String| rules.iter().any(|rule| rule.origins.contains(text));
-    // The literal text comes first, because another client may have stored a mistake, such as a final slash.
+    // The literal text comes first, because another client may have stored a mistake, such as a
+    // final slash.
     let spellings = [Some(address.to_owned()), parse_origin(address)];
     spellings.into_iter().flatten().find(is_listed).ok_or_else(|| {
         let name = show::display_name(bucket);
@@ -136,7 +139,8 @@ fn find_listed_origin(bucket: &GetBucketInfoResponse, address: &str) -> Result<S
     })
 }
 
-/// The rules once that of `mews apply` has exactly these origins. It keeps its place, and any headers that were added to it.
+/// The rules once that of `mews apply` has exactly these origins. It keeps its place, and any
+/// headers that were added to it.
 pub fn declare_origins(rules: &[CorsRuleSpec], origins: &[String]) -> Vec<CorsRuleSpec> {
     let id = Some(DECLARED_RULE_ID.to_owned());
     let mut rules = rules.to_vec();

@@ -1,6 +1,8 @@
-//! Read-modify-write of settings. A write names the revision that was read, and the edit is repeated after a conflict.
+//! Read-modify-write of settings. A write names the revision that was read, and the edit is
+//! repeated after a conflict.
 //!
-//! In a cluster, a write can take effect and still meet a conflict, so each edit must be idempotent.
+//! In a cluster, a write can take effect and still meet a conflict, so each edit must be
+//! idempotent.
 
 use mews_admin_api::{
     api::{GetBucketInfoResponse, Refusal, UpdateBucketRequest},
@@ -34,7 +36,8 @@ pub fn edit_bucket(
     edit_json(client, calls, id, |bucket| Ok(json!(change(&bucket.parse()?)?)))
 }
 
-/// `change` maps the answer of the first call to the body of the second. Access keys have no revision.
+/// `change` maps the answer of the first call to the body of the second. Access keys have no
+/// revision.
 pub fn edit_json<G: TypedCall<Body = NoBody>, U: TypedCall>(
     client: &Client,
     _: (G, U),

@@ -30,7 +30,8 @@ pub fn delete_contents(
     })
 }
 
-/// Fails at the first locked version. If a lock cannot be read, or is set later, the deletion itself is refused.
+/// Fails at the first locked version. If a lock cannot be read, or is set later, the deletion
+/// itself is refused.
 fn check_unlocked(client: &Client, bucket_id: &str) -> Result<(), Failure> {
     let mut checked = 0;
     let mut progress = ProgressPrinter::new();
@@ -83,8 +84,9 @@ fn delete_pages(client: &Client, bucket_id: &str) -> Result<(), Failure> {
     })
 }
 
-/// The requests for a page. The current version of a key is deleted after all its others, so that no interruption
-/// makes an older one current. `waiting` has the current version of a key that continues on the next page.
+/// The requests for a page. The current version of a key is deleted after all its others, so that
+/// no interruption makes an older one current. `waiting` has the current version of a key that
+/// continues on the next page.
 fn order_deletions(page: VersionPageXml, waiting: &mut Vec<VersionXml>) -> Vec<Vec<VersionXml>> {
     let listed = page.version.into_iter().chain(page.delete_marker);
     let (mut current, older): (Vec<_>, _) = listed.partition(|version| version.is_latest);

@@ -297,7 +297,8 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
     })
 }
 
-/// The call sets both documents, so an omitted one must be sent unchanged. The rules are kept anyway.
+/// The call sets both documents, so an omitted one must be sent unchanged. The rules are kept
+/// anyway.
 pub(super) fn merge_documents(
     bucket: &GetBucketInfoResponse,
     index: Option<String>,
@@ -361,7 +362,8 @@ pub(super) fn update_quotas<U: TypedCall>(
         return Err(Failure::usage("nothing to change; add --max-size or --max-objects"));
     }
     let id = find_id()?;
-    // The call sets all quotas, so the others must be sent unchanged, even those of a later release, which no type has.
+    // The call sets all quotas, so the others must be sent unchanged, even those of a later
+    // release, which no type has.
     edit::edit_json(client, calls, &id, |present| {
         let mut quotas = present.raw()["quotas"].clone();
         for (name, quota) in [("maxSize", max_size), ("maxObjects", max_objects)] {

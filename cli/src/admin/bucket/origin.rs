@@ -1,4 +1,5 @@
-//! Converts the text of a browser's address bar to the `Origin` that the browser sends. CORS compares that byte by byte.
+//! Converts the text of a browser's address bar to the `Origin` that the browser sends. CORS
+//! compares that byte by byte.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -48,7 +49,8 @@ fn is_scheme(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
 }
 
-/// Address bars hide the scheme. Local hosts rarely have a certificate. A single word is probably a placeholder.
+/// Address bars hide the scheme. Local hosts rarely have a certificate. A single word is probably a
+/// placeholder.
 fn guess_scheme(host: &str, has_port: bool) -> Option<&'static str> {
     let is_address = host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok();
     let is_local = matches!(host.rsplit('.').next(), Some("localhost" | "local"));

@@ -33,7 +33,8 @@ impl<'a> ChangeApplier<'a> {
         Self { client, secrets_dir, key_ids, bucket_ids, failed_keys, failures }
     }
 
-    /// Stops at the first failure. All changes of the layout come first, as the one version after `layout_version`.
+    /// Stops at the first failure. All changes of the layout come first, as the one version after
+    /// `layout_version`.
     pub fn apply_all(&mut self, changes: &[Change], layout_version: u64) -> Result<(), Failure> {
         self.apply_layout(changes, layout_version + 1)?;
         let advice = "Earlier changes were applied. Fix the problem, then repeat the command";
@@ -43,7 +44,8 @@ impl<'a> ChangeApplier<'a> {
         })
     }
 
-    /// Changes keys and buckets. A failure costs only the changes that need its imported key or its bucket.
+    /// Changes keys and buckets. A failure costs only the changes that need its imported key or its
+    /// bucket.
     pub fn apply_each<'c>(&mut self, changes: impl Iterator<Item = &'c Change>) {
         for change in changes {
             let (key, bucket) = change.list_dependencies();

@@ -1,4 +1,5 @@
-//! Changes of the layout, keys and buckets. `mews apply` and `mews import` plan them, and a [`ChangeApplier`] makes them.
+//! Changes of the layout, keys and buckets. `mews apply` and `mews import` plan them, and a
+//! [`ChangeApplier`] makes them.
 
 mod applier;
 #[cfg(test)]
@@ -14,7 +15,8 @@ use serde_json::{Value, json};
 
 use super::{bucket::site, layout, value::shorten_id};
 
-/// A change of the cluster. The fields `bucket` and `key` have an ID, or a name that the applier resolves.
+/// A change of the cluster. The fields `bucket` and `key` have an ID, or a name that the applier
+/// resolves.
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "change", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Change {
@@ -48,9 +50,11 @@ pub enum Change {
     Alias { bucket: String, alias: String, key: Option<String> },
     /// Both quotas, as desired.
     Quotas { bucket: String, max_size: Option<u64>, max_objects: Option<u64> },
-    /// The website's documents; `None` disables the website. Its `rules` are kept, or deleted with it.
+    /// The website's documents; `None` disables the website. Its `rules` are kept, or deleted with
+    /// it.
     Website { bucket: String, site: Option<WebsiteDocuments>, rules: usize },
-    /// Prefixes of publicly readable keys; an empty list means all keys, and `None` disables public access.
+    /// Prefixes of publicly readable keys; an empty list means all keys, and `None` disables public
+    /// access.
     Public { bucket: String, prefixes: Option<Vec<String>> },
     /// The origins of the CORS rule that `mews apply` manages; an empty list removes that rule.
     CorsOrigins { bucket: String, origins: Vec<String> },

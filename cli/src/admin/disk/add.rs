@@ -1,4 +1,5 @@
-//! `mews disk add`: prepares a directory, and lists it in the configuration file of this machine's node.
+//! `mews disk add`: prepares a directory, and lists it in the configuration file of this machine's
+//! node.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
@@ -56,7 +57,8 @@ pub(super) fn add_disk(client: &Client, args: &DiskAdd) -> Result<Output, Failur
     let node = node.ok_or_else(|| Failure::failed("the node does not report itself"))?;
     let local = find_local_node(client)?;
     let is_packaged = service::is_packaged(&local.config);
-    // The node's user can write any path into its directory's record, so root opens only the file of a package.
+    // The node's user can write any path into its directory's record, so root opens only the file
+    // of a package.
     if local.dir.is_some() && local.config != Path::new(plan::SYSTEM_CONFIG) {
         local.assume_user()?;
     }
@@ -169,7 +171,8 @@ fn to_absolute(path: &Path) -> Result<String, Failure> {
     }
 }
 
-/// With `..`, a path would depend on the working directory of this command, and systemd would ignore it.
+/// With `..`, a path would depend on the working directory of this command, and systemd would
+/// ignore it.
 fn resolve_parents(path: &Path) -> io::Result<PathBuf> {
     let mut resolved = PathBuf::new();
     for part in path.components() {
@@ -181,8 +184,9 @@ fn resolve_parents(path: &Path) -> io::Result<PathBuf> {
     Ok(resolved)
 }
 
-/// Refuses a file that lacks a directory of the running node, because the restart would lose that disk. The file may have
-/// been edited or deleted, or the node may see other paths, as in a container.
+/// Refuses a file that lacks a directory of the running node, because the restart would lose that
+/// disk. The file may have been edited or deleted, or the node may see other paths, as in a
+/// container.
 fn check_dirs_in_use(node: &NodeResp, listed: &[String], config: &Path) -> Result<(), Failure> {
     let resolve = |dir: &str| fs::canonicalize(dir).unwrap_or_else(|_| PathBuf::from(dir));
     for disk in node.disks.iter().filter(|disk| disk.kind == "data") {
@@ -207,7 +211,8 @@ fn measure_first_disk(node: &NodeResp) -> Result<u64, Failure> {
     })
 }
 
-/// Refuses a directory with which the node would not start, or gain no space. Returns the size of its file system.
+/// Refuses a directory with which the node would not start, or gain no space. Returns the size of
+/// its file system.
 fn check_disk(
     path: &str,
     present: &[String],
@@ -234,7 +239,8 @@ fn check_disk(
             )));
         }
     }
-    // Desktops mount disks below `/run`, which is in memory. In a container, `/etc/hosts` is on the system disk of the host.
+    // Desktops mount disks below `/run`, which is in memory. In a container, `/etc/hosts` is on the
+    // system disk of the host.
     let mut others = present.iter().map(String::as_str).chain(["/", "/run", "/etc/hosts"]);
     if !force && others.any(|other| fs::metadata(other).is_ok_and(|it| it.dev() == found.dev())) {
         return Err(Failure::Failed(format!(

@@ -19,7 +19,8 @@ fn has_unit() -> bool {
     UNITS.iter().any(may_exist)
 }
 
-/// Whether the unit of a package runs the node of this file. That unit lets it write only to the listed paths.
+/// Whether the unit of a package runs the node of this file. That unit lets it write only to the
+/// listed paths.
 pub(super) fn is_packaged(config: &Path) -> bool {
     config == Path::new(plan::SYSTEM_CONFIG) && has_unit()
 }

@@ -10,10 +10,12 @@ use mews_admin_api::api::{GetClusterStatusResponse, RemedyKind, RemedyResp};
 use super::{is_change_under_way, list_open_causes};
 use crate::admin::status::Cause;
 
-/// The time for which an answered question may stay in the status. Then the run ends, and names it as left.
+/// The time for which an answered question may stay in the status. Then the run ends, and names it
+/// as left.
 pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// The time in which nodes notice the consequences of a step, and report them: some rounds of gossip.
+/// The time in which nodes notice the consequences of a step, and report them: some rounds of
+/// gossip.
 pub(super) const REPORT_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]

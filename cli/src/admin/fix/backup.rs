@@ -1,4 +1,5 @@
-//! The answer that restores lost objects from a backup. It needs the backup's folder, so no node can carry it out.
+//! The answer that restores lost objects from a backup. It needs the backup's folder, so no node
+//! can carry it out.
 
 use std::path::{Path, PathBuf};
 

@@ -144,8 +144,8 @@ impl Dialog<'_> {
             }
             Err(failure) => Some(failure.to_string()),
         };
-        // The question comes again after a failure, since another backup may have the rest. So does that of a loss, whose
-        // warning only the operator ends.
+        // The question comes again after a failure, since another backup may have the rest. So does
+        // that of a loss, whose warning only the operator ends.
         let needs_answer = remedy.choices.iter().any(|it| it.kind == ChoiceKind::AcceptLoss);
         if let Some(reason) = failure {
             terminal::print_message(&format!("mews: {reason}"));

@@ -1,4 +1,5 @@
-//! `mews fix`: renders the remedies of the daemon, and passes on the operator's answers. It decides nothing itself.
+//! `mews fix`: renders the remedies of the daemon, and passes on the operator's answers. It decides
+//! nothing itself.
 
 mod agenda;
 mod backup;
@@ -42,7 +43,8 @@ pub struct FixArgs {
     /// confirm that the machines named in the answer are gone for good
     #[argh(switch)]
     destroyed: bool,
-    /// HOST or HOST:PORT at which a new machine reaches this node (default: as for an invitation), or the new address of a node
+    /// HOST or HOST:PORT at which a new machine reaches this node (default: as for an invitation),
+    /// or the new address of a node
     #[argh(option)]
     address: Option<String>,
     /// accept plans without confirmation; does not answer questions
@@ -74,7 +76,8 @@ fn list_open_causes(status: &GetClusterStatusResponse) -> impl Iterator<Item = C
     list_causes(status).filter(|cause| !is_deliberate(cause.problem))
 }
 
-/// Whether the nodes have yet to finish a change of the layout, or to count the copies that they lack after one.
+/// Whether the nodes have yet to finish a change of the layout, or to count the copies that they
+/// lack after one.
 fn is_change_under_way(status: &GetClusterStatusResponse) -> bool {
     let is_counting = |node: &NodeResp| node.is_up && status.copying.unknown.contains(&node.id);
     !status.waiting_for.is_empty()

@@ -24,7 +24,8 @@ fn render_ending(status: Value) -> (String, Option<String>) {
     output.render(false, Screen::default())
 }
 
-/// Presents what is due, and acts on each question. Returns the turns up to the first that presents nothing.
+/// Presents what is due, and acts on each question. Returns the turns up to the first that presents
+/// nothing.
 fn take_turns(agenda: &mut Agenda, problems: &[Value], now: Instant) -> String {
     let status = sample(&json!({ "problems": problems }));
     let mut turns = String::new();

@@ -1,5 +1,5 @@
-//! The setting `undo`: for how long deletions can be undone. Nodes store it as a hold that is a day longer, because the
-//! snapshot with a deleted object may be a day older than the deletion.
+//! The setting `undo`: for how long deletions can be undone. Nodes store it as a hold that is a day
+//! longer, because the snapshot with a deleted object may be a day older than the deletion.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -29,7 +29,8 @@ const DAY: Duration = Duration::from_hours(24);
 /// Nodes accept a hold of up to 366 days.
 const DAYS_MAX: u32 = 365;
 
-/// The variables that can switch the undo off whatever the hold is: each with that value, and with its default.
+/// The variables that can switch the undo off whatever the hold is: each with that value, and with
+/// its default.
 const SWITCHES: [(&str, &str, &str); 2] =
     [("metadata-daily-snapshot", "off", "on"), ("metadata-snapshots-kept", "0", "2")];
 
@@ -158,7 +159,8 @@ fn check_daily_snapshots(nodes: &PerNode<Variables>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The effect to confirm, unless the hold gets shorter at no node. A node that is down adopts the value later.
+/// The effect to confirm, unless the hold gets shorter at no node. A node that is down adopts the
+/// value later.
 fn describe_shortening(before: &PerNode<Variables>, hold: Duration) -> Option<String> {
     let longest = before.success.values().filter_map(read_hold).max().unwrap_or_default();
     let new = format_hold(hold);

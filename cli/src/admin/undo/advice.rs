@@ -134,7 +134,8 @@ pub(super) fn format_undo(bucket: &str, request: &UndoRequest) -> String {
     command
 }
 
-/// The flags that select the same versions again. An age such as `2h` would mean a later time by then.
+/// The flags that select the same versions again. An age such as `2h` would mean a later time by
+/// then.
 pub(super) fn format_times(request: &UndoRequest) -> String {
     let mut flags = format!("--since {}", request.since);
     if let Some(until) = &request.until {

@@ -27,7 +27,8 @@ pub struct UndoArgs {
     /// full name or ID of an existing or deleted bucket
     #[argh(positional)]
     pub bucket: String,
-    /// a time before the deletion: an age such as 2h, or a timestamp such as 2026-01-31T12:00:00Z; UTC unless it includes a zone such as +0100 (default in a terminal: choose from a menu)
+    /// a time before the deletion: an age such as 2h, or a timestamp such as 2026-01-31T12:00:00Z;
+    /// UTC unless it includes a zone such as +0100 (default in a terminal: choose from a menu)
     #[argh(option, from_str_fn(parse_since))]
     pub since: Option<Timestamp>,
     /// a time after the deletion, in the same format; later deletions and overwrites are not undone
@@ -39,7 +40,8 @@ pub struct UndoArgs {
     /// restore into this bucket, creating it if necessary
     #[argh(option, arg_name = "bucket")]
     pub to: Option<String>,
-    /// restore objects as they were when deleted rather than at --since (default in the menu, unless --overwrite is given)
+    /// restore objects as they were when deleted rather than at --since (default in the menu,
+    /// unless --overwrite is given)
     #[argh(switch)]
     pub as_deleted: bool,
     /// also restore the earlier contents of overwritten objects

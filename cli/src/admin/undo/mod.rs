@@ -89,7 +89,8 @@ struct Mode {
     is_confirmed: bool,
     /// The operator has chosen the contents, and not the menu.
     has_as_deleted_flag: bool,
-    /// The history has lost the start of the chosen burst, and the operator has not answered `earlier`.
+    /// The history has lost the start of the chosen burst, and the operator has not answered
+    /// `earlier`.
     is_start_unknown: bool,
 }
 
@@ -106,7 +107,8 @@ impl Mode {
         )
     }
 
-    /// A failure may advise a command with the same times, which cannot know that they are too short.
+    /// A failure may advise a command with the same times, which cannot know that they are too
+    /// short.
     fn add_caveat(self, failure: Failure) -> Failure {
         match self.describe_unknown_start() {
             Some(caveat) => failure.map_reason(|reason| format!("{reason}\n{caveat}")),
@@ -224,7 +226,8 @@ fn report_outcome(
     Output::with_page(json, Page::new()).with_failure(failure)
 }
 
-/// If the plan exceeds a quota, `request` then skips the short-lived objects, which would take the room of older ones.
+/// If the plan exceeds a quota, `request` then skips the short-lived objects, which would take the
+/// room of older ones.
 fn make_plan(
     client: &Client,
     request: &mut UndoRequest,
@@ -292,11 +295,13 @@ fn ask_about_access(
     Ok(())
 }
 
-/// Turns the request of the plan into that of the work. Returns the number of objects to bring back.
+/// Turns the request of the plan into that of the work. Returns the number of objects to bring
+/// back.
 fn prepare_work(request: &mut UndoRequest, plan: &UndoSums) -> u64 {
     let exposed = if request.allow_access { plan.exposed } else { 0 };
     let overwritten = if request.overwrite { plan.overwritten.objects } else { 0 };
-    // A request with `overwrite` costs each node a snapshot. Exposed objects may be overwritten ones.
+    // A request with `overwrite` costs each node a snapshot. Exposed objects may be overwritten
+    // ones.
     request.overwrite &= overwritten + exposed > 0;
     request.dry_run = false;
     request.bucket = None;
@@ -365,7 +370,8 @@ fn describe_missing_sources(client: &Client, sums: &UndoSums, known: &UndoSums) 
     })
 }
 
-/// A reason for an exit code of 1. `last` has the sums of the work, or else of the plan. `total` objects should be back.
+/// A reason for an exit code of 1. `last` has the sums of the work, or else of the plan. `total`
+/// objects should be back.
 fn find_missing_objects(last: &UndoSums, total: u64) -> Option<String> {
     if last.omitted_objects > 0 {
         let objects = format_count(last.omitted_objects, "object is", "objects are");

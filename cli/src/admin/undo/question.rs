@@ -1,4 +1,5 @@
-//! The question after a plan. A habitual `y` never widens the period, and never accepts the work of ransomware.
+//! The question after a plan. A habitual `y` never widens the period, and never accepts the work of
+//! ransomware.
 
 use mews_admin_api::api::{HARMLESS_CHANGES_MAX, UndoRequest, UndoSums};
 use mews_base::plural::format_count;

@@ -52,7 +52,8 @@ impl Reversal {
         Some(self.describe_command())
     }
 
-    /// An undo does not read the contents that it replaces, so it cannot tell whether they are lost.
+    /// An undo does not read the contents that it replaces, so it cannot tell whether they are
+    /// lost.
     fn describe_command(&self) -> String {
         let command = format_undo(&self.bucket, &self.request);
         format!("To reverse this undo, except for objects that were lost: {command}")

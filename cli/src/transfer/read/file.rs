@@ -132,8 +132,8 @@ pub fn inspect_file(
 
 /// The attributes that the copy of a recorded version gets.
 fn read_attributes(record: &ObjectRecord, features: ObjectFeatures) -> Result<Attributes, String> {
-    // Without `..`, so a new field of the record does not compile until restores handle it. The listing and the head have
-    // the ignored fields.
+    // Without `..`, so a new field of the record does not compile until restores handle it. The
+    // listing and the head have the ignored fields.
     let ObjectRecord {
         tags,
         acl,

@@ -30,7 +30,8 @@ pub(super) fn describe_zones(status: &GetClusterStatusResponse) -> Vec<Advice> {
     all
 }
 
-/// `complete` of the layout's `copies` are known to exist, and `unproven` further ones are being checked.
+/// `complete` of the layout's `copies` are known to exist, and `unproven` further ones are being
+/// checked.
 fn describe_copies(copies: u64, complete: u64, unproven: u64) -> String {
     if copies == 1 {
         return "Each object has 1 copy, so a failed disk loses data.".to_owned();

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct AddAlertTargetRequest {
     /// Replaces a target with the same URL.
     pub url: String,
-    /// `ntfy`, `gotify`, `slack`, `discord`, `json` or `heartbeat`. Default: by the URL, or else `json`.
+    /// `ntfy`, `gotify`, `slack`, `discord`, `json` or `heartbeat`. Default: by the URL, or else
+    /// `json`.
     pub format: Option<String>,
     /// A bearer token. A value with a space is the whole `Authorization` header.
     pub auth: Option<String>,

@@ -14,7 +14,8 @@ pub struct ReportBackupRequest {
     /// The versions in the backup.
     pub objects: u64,
     pub bytes: u64,
-    /// The time without a success after which the status warns. 0 for never. Null keeps the present value.
+    /// The time without a success after which the status warns. 0 for never. Null keeps the present
+    /// value.
     pub overdue_after_secs: Option<u64>,
     /// The deletions that await an answer. Null keeps the present ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -54,7 +55,8 @@ pub struct BackupResp {
     pub answers: Vec<BackupAnswer>,
 }
 
-/// Most of a bucket was deleted or overwritten. The backup keeps those objects until the owner agrees.
+/// Most of a bucket was deleted or overwritten. The backup keeps those objects until the owner
+/// agrees.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -96,7 +98,8 @@ pub struct BackupAnswer {
     pub turns_over: bool,
 }
 
-/// The machine and the folder in the default name of a backup: `HOST:DIR`, or `HOST:DIR for BUCKET,BUCKET`.
+/// The machine and the folder in the default name of a backup: `HOST:DIR`, or
+/// `HOST:DIR for BUCKET,BUCKET`.
 pub fn locate_backup(name: &str) -> Option<(&str, &str)> {
     let (host, rest) = name.split_once(':').filter(|(_, rest)| rest.starts_with('/'))?;
     let selection = rest.rsplit_once(" for ").filter(|(_, buckets)| !buckets.contains(['/', ' ']));

@@ -39,7 +39,8 @@ pub struct GetBucketInfoResponse {
     pub bytes: u64,
     /// Current and older versions, and delete markers.
     pub versions: u64,
-    /// The names, headers and tags of objects, versions and unfinished uploads, as a quota counts them.
+    /// The names, headers and tags of objects, versions and unfinished uploads, as a quota counts
+    /// them.
     pub metadata_bytes: u64,
     pub unfinished_uploads: u64,
     pub unfinished_multipart_uploads: u64,
@@ -53,7 +54,8 @@ pub struct GetBucketInfoResponse {
     pub object_lock: bool,
     #[cfg_attr(test, schemars(with = "i32", range(min = 1)))]
     pub index_shards: u16,
-    /// The index is moving to `indexShards` shards. Meanwhile, `objects` and `bytes` count recently moved objects twice.
+    /// The index is moving to `indexShards` shards. Meanwhile, `objects` and `bytes` count recently
+    /// moved objects twice.
     pub resharding: bool,
     #[cfg_attr(test, schemars(extend("enum" = ["private", "public-read", "public-read-write", "authenticated-read"])))]
     pub acl: String,
@@ -63,7 +65,8 @@ pub struct GetBucketInfoResponse {
     pub cors_rules: Option<Vec<CorsRuleResponse>>,
     #[cfg_attr(test, schemars(with = "Option<Vec<serde_json::Map<String, Value>>>"))]
     pub lifecycle_rules: Option<Vec<Value>>,
-    /// Changes with `corsRules`, `publicRead`, `websiteConfig` and `quotas`. See `ifRevision` of UpdateBucket.
+    /// Changes with `corsRules`, `publicRead`, `websiteConfig` and `quotas`. See `ifRevision` of
+    /// UpdateBucket.
     pub revision: String,
 }
 

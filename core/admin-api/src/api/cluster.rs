@@ -23,10 +23,11 @@ pub struct GetClusterStatusResponse {
     pub wanted_copies: Option<u64>,
     /// The copies of each object that are known to be complete and reachable.
     pub complete_copies: Option<u64>,
-    /// Further reachable copies, which are being checked: after a restart or a lost connection, or while clients write.
+    /// Further reachable copies, which are being checked: after a restart or a lost connection, or
+    /// while clients write.
     pub copies_being_checked: Option<u64>,
-    /// The copies of each object on reachable nodes, unless they are known to be incomplete. It also counts them without a
-    /// quorum, when they may lack the latest writes.
+    /// The copies of each object on reachable nodes, unless they are known to be incomplete. It
+    /// also counts them without a quorum, when they may lack the latest writes.
     pub reachable_copies: Option<u64>,
     pub staged: Option<StagedLayout>,
     pub zones: Vec<ZoneResp>,
@@ -56,7 +57,8 @@ pub struct GetClusterStatusResponse {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct UndoResp {
-    /// From this time on, the daily snapshots of running nodes have all objects. Null if they keep no deleted data.
+    /// From this time on, the daily snapshots of running nodes have all objects. Null if they keep
+    /// no deleted data.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub since: Option<String>,
     /// The IDs of the nodes whose snapshots reach that far.
@@ -69,14 +71,16 @@ pub struct UndoResp {
     /// The settings of this node turn the undo off, and the other nodes cannot make up for that.
     #[serde(default)]
     pub is_off: bool,
-    /// From this time on, the trash also has the objects that are too young for a snapshot. Null if it keeps none.
+    /// From this time on, the trash also has the objects that are too young for a snapshot. Null if
+    /// it keeps none.
     #[serde(default)]
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub trash_since: Option<String>,
     /// An estimate of the space that the trash takes on all running nodes together.
     #[serde(default)]
     pub trash_bytes: u64,
-    /// Some deletions from before `trashSince` were dropped early, for lack of room or after damage.
+    /// Some deletions from before `trashSince` were dropped early, for lack of room or after
+    /// damage.
     #[serde(default)]
     pub has_dropped_early: bool,
     /// Null unless deleted data is kept from expiring because data is in doubt, or recently was.
@@ -164,7 +168,8 @@ pub struct ZoneResp {
 pub struct WithoutZone {
     pub partitions: usize,
     pub partitions_readable: usize,
-    /// Partitions with a read quorum, of which no other node is known to have all blocks. They do not count as readable.
+    /// Partitions with a read quorum, of which no other node is known to have all blocks. They do
+    /// not count as readable.
     pub partitions_lacking_blocks: usize,
     pub partitions_writable: usize,
     pub can_change_buckets: bool,
@@ -256,7 +261,8 @@ pub struct NodeResp {
     pub refusal: Option<String>,
     pub addr: Option<String>,
     pub hostname: Option<String>,
-    /// Its name in sentences, such as "the old office" while two nodes have one host name. Commands need its ID then.
+    /// Its name in sentences, such as "the old office" while two nodes have one host name. Commands
+    /// need its ID then.
     pub display_name: String,
     pub is_up: bool,
     pub last_seen_secs_ago: Option<u64>,
@@ -356,13 +362,15 @@ pub struct GetClusterHealthResponse {
     pub storage_nodes_full: usize,
     pub unwritable_directories: u64,
     pub failed_requests: u64,
-    // Nodes that are up and need their operator: they report a problem, or rows that only they have.
+    // Nodes that are up and need their operator: they report a problem, or rows that only they
+    // have.
     pub nodes_with_problems: usize,
     pub nodes_with_unreadable_data: usize,
     // Storage nodes that are up and may lack recent writes.
     pub nodes_catching_up: usize,
     pub partitions: usize,
-    // Partitions with the quorums that the consistency mode requires, in every layout version in force.
+    // Partitions with the quorums that the consistency mode requires, in every layout version in
+    // force.
     pub partitions_quorum: usize,
     // Those that also have a quorum of nodes with free disk space.
     pub partitions_writable: usize,
@@ -375,8 +383,8 @@ pub struct GetClusterHealthResponse {
     pub bytes_missing: u64,
     /// Null unless the cluster is healthy.
     pub survival: Option<SurvivalResp>,
-    /// Whether a health check should keep the node in service. Disks that uploads have filled leave it true, so that
-    /// deletions still arrive.
+    /// Whether a health check should keep the node in service. Disks that uploads have filled leave
+    /// it true, so that deletions still arrive.
     pub is_serving: Option<bool>,
 }
 
@@ -441,7 +449,8 @@ pub struct SpaceUsage {
     pub held_by_snapshots: u64,
     /// Data that was deleted in the last minutes, and is not kept for the undo. An estimate.
     pub free_soon: u64,
-    /// The files in quarantine, or too many to be put there, as of their daily search. Unlike the other sizes, it is the sum over all disks.
+    /// The files in quarantine, or too many to be put there, as of their daily search. Unlike the
+    /// other sizes, it is the sum over all disks.
     #[serde(default)]
     pub quarantined: u64,
     /// Old versions, or nodes without an answer, are extrapolated.

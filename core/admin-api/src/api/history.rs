@@ -30,10 +30,12 @@ pub struct ListHistoryRequest {
     /// The most entries; by default 100.
     #[cfg_attr(test, schemars(range(min = 1, max = ListHistoryRequest::LIMIT_MAX)))]
     pub limit: Option<u32>,
-    /// Join the deletions of one actor in one bucket, and the pages of an undo, unless five minutes lie between them. Not with `before`.
+    /// Join the deletions of one actor in one bucket, and the pages of an undo, unless five minutes
+    /// lie between them. Not with `before`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub group: bool,
-    /// Find the `bursts` for the menu of an undo, instead of entries. Ignores `kind`, `limit` and `group`; not with `before`.
+    /// Find the `bursts` for the menu of an undo, instead of entries. Ignores `kind`, `limit` and
+    /// `group`; not with `before`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bursts: bool,
 }
@@ -55,13 +57,16 @@ pub struct ListHistoryResponse {
     pub missing_nodes: BTreeMap<String, String>,
     /// Sentences about entries that are dropped or damaged, and about missing and removed nodes.
     pub warnings: Vec<String>,
-    /// Only on request, and only from `ListHistory`: the three largest bursts, then the three newest of the others.
+    /// Only on request, and only from `ListHistory`: the three largest bursts, then the three
+    /// newest of the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bursts: Vec<DeletionBurst>,
-    /// Only with `bursts`: the objects that lifecycle rules have deleted, whatever the pauses between them.
+    /// Only with `bursts`: the objects that lifecycle rules have deleted, whatever the pauses
+    /// between them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiries: Option<DeletionBurst>,
-    /// Only with `bursts`. For each `actorKind` whose older deletions may be dropped: the time from which none is.
+    /// Only with `bursts`. For each `actorKind` whose older deletions may be dropped: the time from
+    /// which none is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub complete_since: Option<BTreeMap<String, String>>,
 }
@@ -79,13 +84,15 @@ pub struct DeletionBurst {
     /// The `until` of that call.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub until: String,
-    /// The history does not reach back to a pause before these deletions, so they may have begun before `since`.
+    /// The history does not reach back to a pause before these deletions, so they may have begun
+    /// before `since`.
     #[serde(default)]
     pub is_start_unknown: bool,
 }
 
 impl DeletionBurst {
-    /// An undo reaches this far beyond both ends: a deletion can be older than its entry in the history, and clocks differ.
+    /// An undo reaches this far beyond both ends: a deletion can be older than its entry in the
+    /// history, and clocks differ.
     pub const MARGIN: Duration = Duration::from_mins(1);
 }
 
@@ -102,11 +109,13 @@ pub struct HistoryEntry {
     pub node_name: String,
     /// `change`, `deletion`, `object-setting` or `slow`.
     pub kind: String,
-    /// Such as an S3 operation or a call of this API. `EntriesLost` stands for entries that the node could not write.
+    /// Such as an S3 operation or a call of this API. `EntriesLost` stands for entries that the
+    /// node could not write.
     pub operation: String,
     /// `client`, `admin`, `token` (an admin token with a limited scope) or `lifecycle`.
     pub actor_kind: String,
-    /// The ID of the access key or admin token; `config` for the token of the configuration. For a session, that of the token with which it ends.
+    /// The ID of the access key or admin token; `config` for the token of the configuration. For a
+    /// session, that of the token with which it ends.
     pub actor_id: Option<String>,
     pub actor_name: Option<String>,
     /// The client's IP address.
@@ -119,7 +128,8 @@ pub struct HistoryEntry {
     pub failure: Option<String>,
     /// For people: the version, the parameters, or where the time was spent.
     pub detail: Option<String>,
-    /// The number of entries that `group` has joined. The other fields are those of the last one. Absent for a single entry.
+    /// The number of entries that `group` has joined. The other fields are those of the last one.
+    /// Absent for a single entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
     /// The time of the first of these entries.

@@ -16,7 +16,8 @@ pub struct GetAdminTokenInfoResponse {
     pub expiration: Option<String>,
     pub expired: bool,
     pub scope: Vec<String>,
-    /// For a session: the ID of the token with which it ends, or `admin_token` for that of the configuration.
+    /// For a session: the ID of the token with which it ends, or `admin_token` for that of the
+    /// configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
 }

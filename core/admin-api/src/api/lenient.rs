@@ -10,8 +10,8 @@ use serde::{
 };
 use serde_json::{Error, Value};
 
-/// Converts an answer. Unknown fields are ignored, and missing ones are zero, `false`, empty or `None`.
-/// An unknown variant counts as the first one.
+/// Converts an answer. Unknown fields are ignored, and missing ones are zero, `false`, empty or
+/// `None`. An unknown variant counts as the first one.
 pub fn read_answer<'a, T: Deserialize<'a>>(answer: &'a Value) -> Result<T, Error> {
     T::deserialize(LenientValue(answer))
 }

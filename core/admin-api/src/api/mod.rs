@@ -1,6 +1,7 @@
 //! The requests and answers of the Admin API, for the server, its OpenAPI document and its clients.
 //!
-//! The doc comment of a field is its description in the document, so notes for developers are plain comments.
+//! The doc comment of a field is its description in the document, so notes for developers are plain
+//! comments.
 
 mod alert;
 mod backup;

@@ -22,7 +22,8 @@ pub struct LocalGetNodeInfoResponse {
     pub region: String,
     pub s3_api: NodeEndpoint,
     pub s3_web: NodeEndpoint,
-    /// By node ID: the `HOST:PORT` at which this node knows each other one, and its own in its local network.
+    /// By node ID: the `HOST:PORT` at which this node knows each other one, and its own in its
+    /// local network.
     #[serde(default)]
     pub node_addresses: BTreeMap<String, Vec<String>>,
 }
@@ -94,15 +95,18 @@ pub struct WorkerInfoResp {
     pub queue_length: Option<u64>,
     pub persistent_errors: Option<u64>,
     pub freeform: Vec<String>,
-    // Not in Garage's API: what is still to be fetched, extrapolated from the blocks checked so far.
+    // Not in Garage's API: what is still to be fetched, extrapolated from the blocks checked so
+    // far.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_left: Option<Option<u64>>,
     #[cfg_attr(test, schemars(skip_serializing_if = "Option::is_none"))]
     pub secs_left: Option<u64>,
-    /// For the worker `repair`: what the last run of each repair has left unrepaired, by the name of the repair.
+    /// For the worker `repair`: what the last run of each repair has left unrepaired, by the name
+    /// of the repair.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unrepaired: Option<Option<BTreeMap<String, String>>>,
-    /// For the worker `repair`: the unclaimed data that the last run of each repair has found, by the name of the repair.
+    /// For the worker `repair`: the unclaimed data that the last run of each repair has found, by
+    /// the name of the repair.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unclaimed: Option<BTreeMap<String, String>>,
     /// For the worker `scrub`: its latest pass.

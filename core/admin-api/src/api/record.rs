@@ -1,4 +1,5 @@
-//! Complete descriptions of buckets and objects. Backups store them as they are, so a field never changes its meaning.
+//! Complete descriptions of buckets and objects. Backups store them as they are, so a field never
+//! changes its meaning.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ pub struct ListBucketRecordsResponse {
     /// The clock of the node.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub time: String,
-    /// The codes of the problems that suggest lost data or a wrong clock. A backup expires nothing then.
+    /// The codes of the problems that suggest lost data or a wrong clock. A backup expires nothing
+    /// then.
     pub doubts: Option<Vec<String>>,
     pub buckets: Vec<BucketRecord>,
     /// The parameter `after` for the next page. Null on the last page.
@@ -32,14 +34,16 @@ pub struct BucketRecord {
     pub max_objects: Option<u64>,
     /// The prefixes of objects that anybody may read. Empty for all objects, null for none.
     pub public_prefixes: Option<Vec<String>>,
-    /// The documents that S3 returns, by their query parameters, such as `lifecycle`. `acl` is the name of a canned ACL.
+    /// The documents that S3 returns, by their query parameters, such as `lifecycle`. `acl` is the
+    /// name of a canned ACL.
     pub settings: BTreeMap<String, String>,
     /// Missing if no access key has created the bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub creator: Option<BucketCreator>,
 }
 
-/// The access key that has created a bucket. While it owns the bucket, its quota applies to everybody's writes there.
+/// The access key that has created a bucket. While it owns the bucket, its quota applies to
+/// everybody's writes there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -73,9 +77,11 @@ pub struct PrefixGrantRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ListObjectRecordsResponse {
-    /// In the order of their keys' bytes. The versions of a key begin with the current one, and may continue on the next page.
+    /// In the order of their keys' bytes. The versions of a key begin with the current one, and may
+    /// continue on the next page.
     pub versions: Vec<ObjectRecord>,
-    /// With `skipDamaged`: the keys of this page that have a damaged record, in order. Their versions on earlier pages are incomplete.
+    /// With `skipDamaged`: the keys of this page that have a damaged record, in order. Their
+    /// versions on earlier pages are incomplete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<String>,
     /// The parameter `after` for the next page. Null on the last page.

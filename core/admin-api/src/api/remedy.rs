@@ -1,7 +1,7 @@
 //! Remedies of problems, and the calls that change nodes and copies in one step.
 //!
-//! Each of these calls has two halves. Without `state`, it changes nothing, and answers with a plan and its `state`. With
-//! that `state`, it acts, unless the cluster has moved on.
+//! Each of these calls has two halves. Without `state`, it changes nothing, and answers with a plan
+//! and its `state`. With that `state`, it acts, unless the cluster has moved on.
 
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,8 @@ pub struct ChoiceResp {
     pub label: String,
     /// The IDs of the nodes that it is about.
     pub nodes: Vec<String>,
-    /// The calls that it makes, which the token must permit. With none, the operator acts instead of Mews.
+    /// The calls that it makes, which the token must permit. With none, the operator acts instead
+    /// of Mews.
     pub calls: Vec<String>,
     /// The same for a script.
     pub command: Option<String>,
@@ -66,10 +67,12 @@ pub struct ApplyRemedyRequest {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RemoveNodeRequest {
     pub node: String,
-    /// The machine is gone for good. Required for a node that is down, and refused for one that runs.
+    /// The machine is gone for good. Required for a node that is down, and refused for one that
+    /// runs.
     #[serde(default)]
     pub is_destroyed: bool,
-    /// Also invite a machine that inherits its name and zone. A running node stays until that has joined.
+    /// Also invite a machine that inherits its name and zone. A running node stays until that has
+    /// joined.
     #[serde(default)]
     pub is_replaced: bool,
     /// For the invitation, as in `CreateInvitation`.

@@ -1,7 +1,7 @@
 //! The bodies of requests.
 //!
-//! A daemon refuses a field that it does not know, even if it is `null`. A new field is therefore omitted
-//! unless it is set, so that the previous release accepts the request.
+//! A daemon refuses a field that it does not know, even if it is `null`. A new field is therefore
+//! omitted unless it is set, so that the previous release accepts the request.
 
 use mews_domain::{
     cors::CorsRuleSpec,
@@ -14,7 +14,8 @@ use serde_json::Value;
 
 use super::{KeyFlags, NewQuotas, PermissionFlags, ZoneRedundancy};
 
-/// Blocks per call of `PurgeBlocks`. For each block, all rows of the shards that refer to it are read.
+/// Blocks per call of `PurgeBlocks`. For each block, all rows of the shards that refer to it are
+/// read.
 pub const PURGE_MAX: usize = 100;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -145,7 +146,8 @@ pub struct TokenChange {
     pub never_expires: Option<bool>,
     /// The permitted calls. If omitted, they stay unchanged, and a new token gets `*`, all calls.
     pub scope: Option<Vec<String>>,
-    /// For a new token: it ends with the token of this request, and never permits more. Not in Garage.
+    /// For a new token: it ends with the token of this request, and never permits more. Not in
+    /// Garage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub session: bool,
 }
@@ -231,13 +233,15 @@ pub struct UpdateBucketRequest {
     #[cfg_attr(test, schemars(extend("enum" = ["Enabled", "Suspended", null])))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub versioning: Option<String>,
-    /// Remove the public prefixes, the public statements of the policy, the ACL and the website, and ignore the ACLs of objects.
+    /// Remove the public prefixes, the public statements of the policy, the ACL and the website,
+    /// and ignore the ACLs of objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub close_public_access: Option<bool>,
     /// For a restore. It is refused if the bucket has another creator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub creator: Option<NewCreator>,
-    /// The `revision` from GetBucketInfo. If the bucket has another one now, the call fails with 409.
+    /// The `revision` from GetBucketInfo. If the bucket has another one now, the call fails
+    /// with 409.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub if_revision: Option<String>,
 }
@@ -351,8 +355,8 @@ pub struct RepairRequest {
     /// The length of a pause of the scrub, by default a day. Not in Garage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause_secs: Option<u64>,
-    /// Whether `versions`, `multipartUploads` or `blockRefs` frees unclaimed data, or only counts it. By default, it frees the
-    /// data unless the cluster's status has `lostNodes`.
+    /// Whether `versions`, `multipartUploads` or `blockRefs` frees unclaimed data, or only counts
+    /// it. By default, it frees the data unless the cluster's status has `lostNodes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub free_unclaimed: Option<bool>,
 }

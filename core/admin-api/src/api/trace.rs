@@ -29,7 +29,8 @@ impl ListRequestsRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ListRequestsResponse {
-    /// The newest matches, oldest first. The last failure of each known key and cause has priority, for up to half of `limit`.
+    /// The newest matches, oldest first. The last failure of each known key and cause has priority,
+    /// for up to half of `limit`.
     pub requests: Vec<TracedRequest>,
     /// To follow new requests, pass this as `after`, to any node.
     pub cursor: String,
@@ -37,7 +38,8 @@ pub struct ListRequestsResponse {
     pub has_more: bool,
     /// The nodes whose requests are missing, with the reason.
     pub missing_nodes: BTreeMap<String, String>,
-    /// One sentence for each missing node, and then some about requests that were missed since `after`.
+    /// One sentence for each missing node, and then some about requests that were missed since
+    /// `after`.
     pub warnings: Vec<String>,
 }
 
@@ -56,7 +58,8 @@ pub struct TracedRequest {
     pub api: String,
     /// The client's IP address.
     pub client: Option<String>,
-    /// The key that the request names, even with a wrong signature. An unknown ID is shortened, because it may be a secret.
+    /// The key that the request names, even with a wrong signature. An unknown ID is shortened,
+    /// because it may be a secret.
     pub access_key_id: Option<String>,
     /// Only for a known key.
     pub access_key_name: Option<String>,
@@ -69,7 +72,8 @@ pub struct TracedRequest {
     pub bytes_received: u64,
     pub bytes_sent: u64,
     pub duration_micros: u64,
-    /// The error code. Only for a failed request, whose status may be 200 if it has failed later or in part.
+    /// The error code. Only for a failed request, whose status may be 200 if it has failed later or
+    /// in part.
     pub error: Option<String>,
     /// For scripts, such as `MissingPermission`. It repeats `error` if the node knows no more.
     pub cause: Option<String>,
@@ -83,9 +87,11 @@ pub struct TracedRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ListKeyTrafficResponse {
-    /// By access key ID. An absent key has signed no request since `since`, except perhaps at the missing nodes.
+    /// By access key ID. An absent key has signed no request since `since`, except perhaps at the
+    /// missing nodes.
     pub keys: BTreeMap<String, KeyTraffic>,
-    /// From this time on, each node that has answered has counted all requests. The counts may include earlier ones.
+    /// From this time on, each node that has answered has counted all requests. The counts may
+    /// include earlier ones.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub since: String,
     /// The nodes whose counts are missing, with the reason.

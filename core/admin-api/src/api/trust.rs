@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct InvitationRequest {
-    /// `HOST` or `HOST:PORT` at which the new nodes reach this one. The default is its public address.
+    /// `HOST` or `HOST:PORT` at which the new nodes reach this one. The default is its public
+    /// address.
     pub address: Option<String>,
     /// The number of nodes that may join. The default is 2 for a single node, and otherwise 1.
     pub nodes: Option<u16>,
@@ -71,7 +72,8 @@ pub struct JoinedNodeRequest {
     /// It serves requests, and stores no copies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_gateway: bool,
-    /// Its data disks have the blocks of the node that it replaces, so it needs no further room for these.
+    /// Its data disks have the blocks of the node that it replaces, so it needs no further room for
+    /// these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_blocks: bool,
 }

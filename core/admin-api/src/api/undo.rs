@@ -20,7 +20,8 @@ pub struct UndoRequest {
     /// Undo the deletions from this time on.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub since: String,
-    /// The end of the accident. Versions from after this time are ignored, and objects that were first deleted or overwritten after it stay as they are. It may be in the future.
+    /// The end of the accident. Versions from after this time are ignored, and objects that were
+    /// first deleted or overwritten after it stay as they are. It may be in the future.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub until: Option<String>,
@@ -34,13 +35,16 @@ pub struct UndoRequest {
     /// Also bring back the earlier contents of overwritten objects.
     #[serde(default)]
     pub overwrite: bool,
-    /// Bring each deleted object back in the version that its last deletion within the period removed, and not as it was at `since`.
+    /// Bring each deleted object back in the version that its last deletion within the period
+    /// removed, and not as it was at `since`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub as_deleted: bool,
-    /// Keep public ACLs, and bring back objects that get new readers. Needs the scope `UpdateBucket`.
+    /// Keep public ACLs, and bring back objects that get new readers. Needs the scope
+    /// `UpdateBucket`.
     #[serde(default)]
     pub allow_access: bool,
-    /// Leave out the objects that were created after `since`. Set it if the plan exceeds a quota, so that temporary files do not take the room of older objects.
+    /// Leave out the objects that were created after `since`. Set it if the plan exceeds a quota,
+    /// so that temporary files do not take the room of older objects.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_short_lived: bool,
     /// Only count the objects.
@@ -62,11 +66,13 @@ pub struct UndoPage {
     pub bucket_id: String,
     /// Its first global alias, or the last one that it had before its deletion.
     pub bucket_name: Option<String>,
-    /// The clock of the node. In a change with `overwrite`, from the first page that is not waiting: the `since` of an undo that reverses this one.
+    /// The clock of the node. In a change with `overwrite`, from the first page that is not
+    /// waiting: the `since` of an undo that reverses this one.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub time: String,
     pub target: UndoTarget,
-    /// The settings and permissions that the bucket had. Only in the first page, if the target is `new`.
+    /// The settings and permissions that the bucket had. Only in the first page, if the target is
+    /// `new`.
     pub former_bucket: Option<BucketRecord>,
     /// Deleted objects that can come back.
     pub deleted: ObjectCount,
@@ -76,15 +82,19 @@ pub struct UndoPage {
     pub restored: ObjectCount,
     /// Objects that come back private, because their ACL is public and `allowAccess` is not set.
     pub public_acls: u64,
-    /// Objects that would get new readers. They are in `omitted`, and not in `deleted` or `overwritten`.
+    /// Objects that would get new readers. They are in `omitted`, and not in `deleted` or
+    /// `overwritten`.
     pub exposed: u64,
     /// Objects that stay deleted, because a lifecycle rule is due for them.
     pub expired: u64,
-    /// Objects that were written since `since`, while no earlier object with their key is known. They stay. Each is new, or has replaced an object that cannot come back.
+    /// Objects that were written since `since`, while no earlier object with their key is known.
+    /// They stay. Each is new, or has replaced an object that cannot come back.
     pub written: u64,
-    /// Deleted objects that were also changed after `since`. They come back as they were before. Zero with `asDeleted`.
+    /// Deleted objects that were also changed after `since`. They come back as they were before.
+    /// Zero with `asDeleted`.
     pub outdated: u64,
-    /// With `asDeleted`: deleted objects that come back with other contents than they had at `since`. Ransomware may have written these contents.
+    /// With `asDeleted`: deleted objects that come back with other contents than they had at
+    /// `since`. Ransomware may have written these contents.
     #[serde(default)]
     pub changed: u64,
     /// Objects that were deleted before `since`, and stay deleted.
@@ -104,7 +114,8 @@ pub struct UndoPage {
     /// Objects that were first overwritten after `until`, and keep their present contents.
     #[serde(default)]
     pub overwritten_later: u64,
-    /// The keys of the objects that come back although they may have been deleted or overwritten after `until`. Public ones are `exposed` instead, unless `allowAccess` is set.
+    /// The keys of the objects that come back although they may have been deleted or overwritten
+    /// after `until`. Public ones are `exposed` instead, unless `allowAccess` is set.
     #[serde(default)]
     pub undated: Vec<String>,
     /// Objects that stay deleted because of `skipShortLived`. They are in no other count.
@@ -115,9 +126,11 @@ pub struct UndoPage {
     pub public_since: Option<String>,
     /// Why objects are `exposed`, such as `the website serves all objects to everybody`.
     pub public_settings: Vec<String>,
-    /// The objects that cannot come back, or have not come back. One that is back only in an older version is also in `restored`.
+    /// The objects that cannot come back, or have not come back. One that is back only in an older
+    /// version is also in `restored`.
     pub omitted: Vec<UndoOmission>,
-    /// The nodes whose snapshots or trash are missing from this page, by their IDs, with the reason.
+    /// The nodes whose snapshots or trash are missing from this page, by their IDs, with the
+    /// reason.
     pub missing_nodes: BTreeMap<String, String>,
     /// The time of the oldest snapshot that has the bucket.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
@@ -129,32 +142,40 @@ pub struct UndoPage {
     /// In a dry run: the objects that this request would bring back, in the order of their keys.
     #[serde(default)]
     pub returning: Vec<ReturningObject>,
-    /// The part of `deleted` that was created after `since`. It may include temporary files and locks.
+    /// The part of `deleted` that was created after `since`. It may include temporary files and
+    /// locks.
     #[serde(default)]
     pub short_lived: ObjectCount,
-    /// Objects that were created after `since`, and then overwritten. Their earlier contents need a later `since`.
+    /// Objects that were created after `since`, and then overwritten. Their earlier contents need a
+    /// later `since`.
     #[serde(default)]
     pub rewritten: u64,
     /// Such a `since`: the earliest of their last overwrites. Take the minimum of all pages.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub first_rewrite: Option<String>,
-    /// The objects whose contents after this undo replaced other contents, at any time that an undo can still reach. One entry for each hour, oldest first. Over all pages, add the `objects` of each hour, and keep its earliest `first`.
+    /// The objects whose contents after this undo replaced other contents, at any time that an undo
+    /// can still reach. One entry for each hour, oldest first. Over all pages, add the `objects` of
+    /// each hour, and keep its earliest `first`.
     pub kept_overwrites: Option<Vec<OverwriteHour>>,
-    /// The end of a gap in the trash before `since`. `keptOverwrites` may lack the overwrites up to this time. Null if a quorum has no such gap. Take the maximum of all pages.
+    /// The end of a gap in the trash before `since`. `keptOverwrites` may lack the overwrites up to
+    /// this time. Null if a quorum has no such gap. Take the maximum of all pages.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub earlier_gap_until: Option<String>,
     /// What the returning objects add to the usage of the target.
     #[serde(default)]
     pub growth: ObjectCount,
-    /// Only in the first page of a dry run, if the target has a quota. Compare it with the `growth` of all pages.
+    /// Only in the first page of a dry run, if the target has a quota. Compare it with the `growth`
+    /// of all pages.
     pub quota_room: Option<QuotaRoom>,
     /// A node keeps a trash. Otherwise, only objects in snapshots and versions come back.
     #[serde(default)]
     pub has_trash: bool,
-    /// The periods after `since` in which the trash of a node is incomplete. A change lists them only until its first write.
+    /// The periods after `since` in which the trash of a node is incomplete. A change lists them
+    /// only until its first write.
     #[serde(default)]
     pub gaps: Vec<UndoGap>,
-    /// The nodes are still making the snapshots that `overwrite` needs. Nothing has changed; continue with `next`.
+    /// The nodes are still making the snapshots that `overwrite` needs. Nothing has changed;
+    /// continue with `next`.
     pub is_waiting: bool,
     /// Only with `summarize`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -176,13 +197,15 @@ pub struct ReturningObject {
     pub is_overwritten: bool,
     /// The object was created after `since`.
     pub is_short_lived: bool,
-    /// A website, a public prefix, a public policy or its own ACL may let everybody read the object.
+    /// A website, a public prefix, a public policy or its own ACL may let everybody read the
+    /// object.
     #[serde(default)]
     pub is_public: bool,
     /// The object counts as `changed` or `outdated`.
     #[serde(default)]
     pub is_changed: bool,
-    /// The object comes back because it was overwritten within the period, although its deletion may be after `until`. Never with `asDeleted`.
+    /// The object comes back because it was overwritten within the period, although its deletion
+    /// may be after `until`. Never with `asDeleted`.
     #[serde(default)]
     pub may_be_deleted_later: bool,
 }
@@ -196,7 +219,8 @@ pub struct QuotaRoom {
 }
 
 impl QuotaRoom {
-    /// A returned object reduces the room and the growth alike, so a repeated undo gets the same answer.
+    /// A returned object reduces the room and the growth alike, so a repeated undo gets the same
+    /// answer.
     pub fn admits_growth(self, growth: ObjectCount) -> bool {
         self.objects.is_none_or(|objects| growth.objects <= objects)
             && self.bytes.is_none_or(|bytes| growth.bytes <= bytes)
@@ -256,10 +280,12 @@ pub struct LocalListSnapshotsResponse {
     pub snapshots: Vec<HeldSnapshotResp>,
     /// The node has not yet finished the snapshot of a `RequestSnapshot`.
     pub is_requested: bool,
-    /// Objects that were deleted up to this time may have lost their data on this node, for lack of room.
+    /// Objects that were deleted up to this time may have lost their data on this node, for lack of
+    /// room.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub data_evicted_until: Option<String>,
-    /// Objects that were deleted up to this time may be unknown to this node, because it has removed a snapshot for lack of room.
+    /// Objects that were deleted up to this time may be unknown to this node, because it has
+    /// removed a snapshot for lack of room.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub metadata_evicted_until: Option<String>,
 }
@@ -283,6 +309,7 @@ pub struct HeldSnapshotResp {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LocalRequestSnapshotResponse {
-    /// The new snapshot gets a greater `number` than this. Null if the node makes no daily snapshots that keep deleted data.
+    /// The new snapshot gets a greater `number` than this. Null if the node makes no daily
+    /// snapshots that keep deleted data.
     pub number: Option<u64>,
 }

@@ -1,4 +1,5 @@
-//! The decisions after a choice from the menu of an undo. They need all pages of the plan, which only a client has.
+//! The decisions after a choice from the menu of an undo. They need all pages of the plan, which
+//! only a client has.
 
 use mews_base::{date, time::Timestamp};
 use mews_cluster::history::search::Grouping;
@@ -6,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::DeletionBurst;
 
-/// If more objects were changed before their deletion, ransomware is likely, and the operator must choose their contents.
+/// If more objects were changed before their deletion, ransomware is likely, and the operator must
+/// choose their contents.
 pub const HARMLESS_CHANGES_MAX: u64 = 10;
 
 /// Spans lie over a minute apart, so the newest ones of this number cover a week.
@@ -22,7 +24,8 @@ pub struct DeletionSpan {
     pub last: String,
 }
 
-/// The deletions before the period of a plan. Unlike the history, the plan dates each deleted object.
+/// The deletions before the period of a plan. Unlike the history, the plan dates each deleted
+/// object.
 #[derive(Clone, Debug, Default)]
 pub struct EarlierDeletions {
     /// The first and the last time of each span, oldest first.
@@ -65,7 +68,8 @@ impl EarlierDeletions {
 
     /// The `since` after the answer `earlier`; `None` if that answer is not offered.
     ///
-    /// An unknown start stays if a pause precedes it, because the operator wants the rest of one burst, and not another one.
+    /// An unknown start stays if a pause precedes it, because the operator wants the rest of one
+    /// burst, and not another one.
     pub fn find_earlier_start(&self, since: &str, is_start_unknown: bool) -> Option<String> {
         let since = date::parse_iso8601(since.as_bytes())?;
         let is_adjacent = |last: Timestamp| last.after(Grouping::Bursts.pause_max()) >= since;

@@ -1,4 +1,5 @@
-//! The undos that bring back earlier contents of lost objects. `mews lost` and the plans of `mews fix` share their text.
+//! The undos that bring back earlier contents of lost objects. `mews lost` and the plans of
+//! `mews fix` share their text.
 
 use mews_base::shell::quote;
 use serde::{Deserialize, Serialize};
@@ -8,7 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct UndoOffers {
     /// Lost objects whose earlier contents are complete on reachable nodes.
     pub objects: Vec<UndoOffer>,
-    /// Further lost objects that may have such contents: there are too many to check, or their check has failed.
+    /// Further lost objects that may have such contents: there are too many to check, or their
+    /// check has failed.
     pub unchecked: u64,
 }
 

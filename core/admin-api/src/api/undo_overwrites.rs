@@ -19,7 +19,8 @@ const BUSIEST_HOURS: usize = 5;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OverwriteHour {
     pub objects: u64,
-    /// The earliest of these overwrites. An undo with this `since` and with `overwrite` reverts all of them.
+    /// The earliest of these overwrites. An undo with this `since` and with `overwrite` reverts all
+    /// of them.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub first: String,
     /// One of these objects.

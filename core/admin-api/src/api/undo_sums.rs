@@ -276,7 +276,8 @@ impl UndoSums {
         facts
     }
 
-    /// A text for [`Self::load`]. It lacks the lists of objects, which would not fit into a request.
+    /// A text for [`Self::load`]. It lacks the lists of objects, which would not fit into a
+    /// request.
     pub fn save(self) -> String {
         let Self { details, earlier, kept_overwrites, .. } = self.clone();
         let sums = Self {

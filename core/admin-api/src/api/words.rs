@@ -1,4 +1,5 @@
-//! Words of the API that programs decide on. A later release may know more of them, so each has a variant `Other`.
+//! Words of the API that programs decide on. A later release may know more of them, so each has a
+//! variant `Other`.
 
 use std::fmt;
 
@@ -113,9 +114,11 @@ words! {
         TakeBack = "takeBack",
         /// Stop warning about a weakness, until it gets worse.
         Accept = "accept",
-        /// Send no alert while a node is away for a limited time. `SetNodeAbsence` chooses that time.
+        /// Send no alert while a node is away for a limited time. `SetNodeAbsence` chooses that
+        /// time.
         Away = "away",
-        /// The node runs at another address. The client asks for it, and calls `ConnectClusterNodes`.
+        /// The node runs at another address. The client asks for it, and calls
+        /// `ConnectClusterNodes`.
         NewAddress = "newAddress",
         /// Want no more copies than there are.
         KeepCopies = "keepCopies",
@@ -208,9 +211,11 @@ words! {
     UndoGapKind {
         /// The trash had not begun, was off, or has expired.
         NotKept = "not-kept",
-        /// The node has dropped entries of this bucket, for lack of room or after damage. Objects may be missing or older, and not be named.
+        /// The node has dropped entries of this bucket, for lack of room or after damage. Objects
+        /// may be missing or older, and not be named.
         RowsEvicted = "metadata-evicted",
-        /// The node has dropped deleted data of any bucket, for lack of room. The undo names each object that needs such data.
+        /// The node has dropped deleted data of any bucket, for lack of room. The undo names each
+        /// object that needs such data.
         BlocksEvicted = "data-evicted",
     }
 

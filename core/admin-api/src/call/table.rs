@@ -1,12 +1,14 @@
 //! The table of all calls. The server, its history, its OpenAPI document and `mews` derive from it.
 //!
-//! A row is `Name(body) -> answer: section, method (query parameters), effect(check), [scopes], level N;`
+//! A row is `Name(body) -> answer: section, method (query parameters), effect(check), [scopes],
+//! level N;`
 //!
 //! * `=>` instead of `->` marks a call about nodes, and is followed by the answer of one node.
-//! * The check is the command of `mews` that shows whether a change has taken effect. It is empty if nothing is stored.
+//! * The check is the command of `mews` that shows whether a change has taken effect. It is empty
+//!   if nothing is stored.
 //! * The scopes permit the call besides its own name.
-//! * Only a new call has a level, and only if it sends or stores something new. A cluster below that
-//!   level refuses it.
+//! * Only a new call has a level, and only if it sends or stores something new. A cluster below
+//!   that level refuses it.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +65,8 @@ calls! {
     RemoveNode(RemoveNodeRequest) -> StepResp: "Cluster", Post, ChangesAfterPlan("status");
     /// Set the wanted number of copies, and make them if there are enough nodes. Not in Garage.
     SetCopies(SetCopiesRequest) -> StepResp: "Cluster", Post, ChangesAfterPlan("settings");
-    /// Answer the question of a problem. The token must also permit the calls of the choice. Not in Garage.
+    /// Answer the question of a problem. The token must also permit the calls of the choice. Not in
+    /// Garage.
     ApplyRemedy(ApplyRemedyRequest) -> StepResp: "Cluster", Post, ChangesAfterPlan("status");
     /// Set the time that a node may be away without an alert. Not in Garage.
     SetNodeAbsence(SetNodeAbsenceRequest) -> SetNodeAbsenceResponse:
@@ -78,7 +81,8 @@ calls! {
     /// Revoke an invitation of a node. Not in Garage.
     RevokeInvitation(RevokeInvitationRequest) => Nothing:
         "Node", Post ("node"), Changes("node invitations");
-    /// Stage the role of a new node, as `mewsd join` does, and describe the result. A third node brings three copies. Not in Garage.
+    /// Stage the role of a new node, as `mewsd join` does, and describe the result. A third node
+    /// brings three copies. Not in Garage.
     AssignJoinedNode(JoinedNodeRequest) => Vec<String>:
         "Node", Post ("node"), Changes("node list");
     /// Lock nodes out for good, and change the secret of the cluster. Not in Garage.
@@ -86,7 +90,8 @@ calls! {
     /// Encrypt new objects with a new key, on all nodes. Not in Garage.
     RotateEncryptionKey() -> RotateEncryptionKeyResponse:
         "Cluster", Post, Changes("encryption status");
-    /// Check a page of all objects and versions, and list those whose data no reachable node has. Not in Garage.
+    /// Check a page of all objects and versions, and list those whose data no reachable node has.
+    /// Not in Garage.
     ListLostObjects(Option<LostListRequest>) -> ListLostObjectsResponse:
         "Cluster", Post, Reads;
     /// List the TLS certificates that the cluster gets by ACME. Not in Garage.
@@ -96,7 +101,8 @@ calls! {
     /// Order a new TLS certificate by ACME, in the background. Not in Garage.
     RenewCertificate(RenewCertificateRequest) -> RenewCertificateResponse:
         "Cluster", Post, Changes("tls list");
-    /// Replace the ACME account, revoke all its TLS certificates, and order new ones. Not in Garage.
+    /// Replace the ACME account, revoke all its TLS certificates, and order new ones. Not in
+    /// Garage.
     ReplaceCertificateKeys() -> ReplaceCertificateKeysResponse:
         "Cluster", Post, Changes("tls list");
     /// List the targets of alerts, without their secrets. Not in Garage.
@@ -130,7 +136,8 @@ calls! {
     /// Start or cancel a repair.
     LaunchRepairOperation(RepairRequest) => Nothing:
         "Node", Post ("node"), Changes("worker list");
-    /// Get the requests, errors and latencies of a node in each minute of the last day. Not in Garage.
+    /// Get the requests, errors and latencies of a node in each minute of the last day. Not in
+    /// Garage.
     GetNodeHistory() => LocalGetNodeHistoryResponse: "Node", Get ("node"), Reads;
     /// List the newest changes, deletions and slow requests of all nodes. Not in Garage.
     ListHistory(Option<ListHistoryRequest>) -> ListHistoryResponse:
@@ -138,14 +145,17 @@ calls! {
     /// List the newest changes, deletions and slow requests of a node. Not in Garage.
     ListNodeHistory(Option<ListHistoryRequest>) => ListHistoryResponse:
         "Node", Post ("node"), Reads;
-    /// List the recent requests of all nodes, with the reasons of refusals. Needs the scope `*`. Not in Garage.
+    /// List the recent requests of all nodes, with the reasons of refusals. Needs the scope `*`.
+    /// Not in Garage.
     ListRequests(Option<ListRequestsRequest>) -> ListRequestsResponse: "Cluster", Post, Reads;
     /// List the recent requests of a node. Needs the scope `*`. Not in Garage.
     ListNodeRequests(Option<ListRequestsRequest>) => ListRequestsResponse:
         "Node", Post ("node"), Reads;
-    /// List the requests, bytes and last use of each access key. Needs the scope `*`. Not in Garage.
+    /// List the requests, bytes and last use of each access key. Needs the scope `*`. Not in
+    /// Garage.
     ListKeyTraffic() -> ListKeyTrafficResponse: "Access key", Get, Reads;
-    /// List the requests, bytes and last use of each access key at a node. Needs the scope `*`. Not in Garage.
+    /// List the requests, bytes and last use of each access key at a node. Needs the scope `*`. Not
+    /// in Garage.
     ListNodeKeyTraffic() => LocalListKeyTrafficResponse: "Node", Get ("node"), Reads;
     /// List the background workers.
     ListWorkers(Option<WorkerFilter>) => Vec<WorkerInfoResp>: "Worker", Post ("node"), Reads;
@@ -165,25 +175,30 @@ calls! {
     /// Make a daily snapshot now, in the background. Not in Garage.
     RequestSnapshot() => LocalRequestSnapshotResponse:
         "Node", Post ("node"), Changes("history");
-    /// Confirm the clock of a node, its known loss, or the deletion of the rows that it holds back. Not in Garage.
+    /// Confirm the clock of a node, its known loss, or the deletion of the rows that it holds back.
+    /// Not in Garage.
     ConfirmNodeWarning(Confirmation) => LocalConfirmNodeWarningResponse:
         "Node", Post ("node"), Changes("status");
     /// Reset the error counts of the disks of a node. Not in Garage.
     ClearDiskErrors(Option<DiskClearRequest>) => LocalClearDiskErrorsResponse:
         "Node", Post ("node"), Changes("disk list");
-    /// Use an empty data directory of a node as a new disk, as `mewsd init-disk` does. Not in Garage.
+    /// Use an empty data directory of a node as a new disk, as `mewsd init-disk` does. Not in
+    /// Garage.
     InitializeDisk(InitializeDiskRequest) => Nothing:
         "Node", Post ("node"), Changes("disk list");
     /// List a page of the objects and uploads that a node holds back. Not in Garage.
     ListHeldObjects(Option<HeldListRequest>) => LocalListHeldObjectsResponse:
         "Node", Post ("node"), Reads;
-    /// List a page of the objects that need another encryption key than the first one of a node. Not in Garage.
+    /// List a page of the objects that need another encryption key than the first one of a node.
+    /// Not in Garage.
     ListObjectsWithOldKey(Option<OldKeyListRequest>) => LocalListObjectsWithOldKeyResponse:
         "Node", Post ("node"), Reads;
-    /// List a page of the overwritten and deleted objects whose earlier contents a node keeps. Not in Garage.
+    /// List a page of the overwritten and deleted objects whose earlier contents a node keeps. Not
+    /// in Garage.
     ListKeptObjects(Option<KeptListRequest>) => LocalListKeptObjectsResponse:
         "Node", Post ("node"), Reads;
-    /// Restore the objects that a node keeps, deleted ones included, in the background. Not in Garage.
+    /// Restore the objects that a node keeps, deleted ones included, in the background. Not in
+    /// Garage.
     RestoreKeptObjects(Option<KeptRestoreRequest>) => Nothing:
         "Node", Post ("node"), Changes("kept list");
     /// Delete the earlier contents that a node keeps, in the background. Not in Garage.
@@ -251,12 +266,14 @@ calls! {
     /// Abort incomplete multipart uploads.
     CleanupIncompleteUploads(CleanupRequest) -> CleanupIncompleteUploadsResponse:
         "Bucket", Post, Changes("bucket info BUCKET");
-    /// Bring back a page of the deleted objects of a bucket, from the snapshots of all nodes. Not in Garage.
+    /// Bring back a page of the deleted objects of a bucket, from the snapshots of all nodes. Not
+    /// in Garage.
     UndoDeletions(UndoRequest) -> UndoPage:
         "Bucket", Post, Changes("bucket info BUCKET");
     /// Get the versions and blocks of an object.
     InspectObject() -> InspectObjectResponse: "Bucket", Get ("bucketId", "key"), Reads;
-    /// Create a ticket that allows to read one object for ten minutes, for URLs below `/s3/`. Not in Garage.
+    /// Create a ticket that allows to read one object for ten minutes, for URLs below `/s3/`. Not
+    /// in Garage.
     CreateObjectTicket(TicketRequest) -> CreateObjectTicketResponse:
         "Object", Post, Reads, [READ_OBJECTS];
     /// Create a link with which anybody can download an object for some time. Not in Garage.
@@ -264,7 +281,8 @@ calls! {
     /// List a page of the buckets with all their settings, as backups store them. Not in Garage.
     ListBucketRecords() -> ListBucketRecordsResponse:
         "Backup", Get ("after"), Reads, [BACKUP_SCOPE];
-    /// List a page of the versions in a bucket with all their properties, as backups store them. Not in Garage.
+    /// List a page of the versions in a bucket with all their properties, as backups store them.
+    /// Not in Garage.
     ListObjectRecords() -> ListObjectRecordsResponse:
         "Backup", Get ("bucketId", "prefix", "after", "limit", "skipDamaged"), Reads,
         [BACKUP_SCOPE];

@@ -69,7 +69,8 @@ fn format_type(schema: &Value) -> String {
     choices.join(" or ")
 }
 
-/// The type of a collection's members. Parentheses tell members that may be null from a collection that may be.
+/// The type of a collection's members. Parentheses tell members that may be null from a collection
+/// that may be.
 fn format_member(schema: &Value) -> String {
     let text = format_type(schema);
     if text.contains(" or ") { format!("({text})") } else { text }

@@ -1,4 +1,5 @@
-//! Ends the acceptance of a problem that has been gone for a week, so that its return causes an alert.
+//! Ends the acceptance of a problem that has been gone for a week, so that its return causes an
+//! alert.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,11 +28,12 @@ const LAST_SEEN: ClusterSetting<Dates> =
 /// A lasting problem causes one write in this time.
 const RENEWAL_INTERVAL: Duration = Duration::from_hours(24);
 
-/// A week, and the day by which a date may lag. With less, a cache that fills each weekend would warn each time.
+/// A week, and the day by which a date may lag. With less, a cache that fills each weekend would
+/// warn each time.
 const LIFETIME: Duration = RENEWAL_INTERVAL.saturating_mul(8);
 
-/// The accepted problems that two successive looks have missed. One look is not enough: a node that has just started may not
-/// have found its problems yet.
+/// The accepted problems that two successive looks have missed. One look is not enough: a node that
+/// has just started may not have found its problems yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MissedProblems {
     once: BTreeSet<String>,

@@ -30,7 +30,8 @@ use crate::{accepted, backup, error::AdminError};
 
 const ROW_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The pause after a message of any node. After a network partition, all nodes are connected again by its end.
+/// The pause after a message of any node. After a network partition, all nodes are connected again
+/// by its end.
 const QUIET_TIME: Duration = Duration::from_secs(90);
 
 /// A little less than two turns.
@@ -177,7 +178,8 @@ async fn deliver_message(
     false
 }
 
-/// Adopts the newest of these nodes' rows. A repeated message is better than none, so a failed read stops nothing.
+/// Adopts the newest of these nodes' rows. A repeated message is better than none, so a failed read
+/// stops nothing.
 async fn learn_sent(cx: &Cx, nodes: &[NodeId], key: &[u8], channel: &mut Channel) {
     let reads = nodes.iter().map(|node| read_row(cx, *node, key.to_vec()));
     for read in join_all(reads.collect()).await {

@@ -18,7 +18,8 @@ use crate::cluster::describe_problem;
 const TEXT_MAX: usize = 1500;
 const NAME_MAX: usize = 120;
 
-/// The bytes of the largest body with a text. A test has exactly this size, so a service that takes it takes every alert.
+/// The bytes of the largest body with a text. A test has exactly this size, so a service that takes
+/// it takes every alert.
 const TEXT_BODY_MAX: usize = 2000;
 
 /// The same for plain JSON, which has whole problems: about fifty fit.

@@ -1,6 +1,8 @@
-//! Alerts: messages to the operator when a problem begins and ends. `architecture/alerts.md` has the design.
+//! Alerts: messages to the operator when a problem begins and ends. `architecture/alerts.md` has
+//! the design.
 //!
-//! This file has the targets and their calls. The job is in this crate because it needs the whole status.
+//! This file has the targets and their calls. The job is in this crate because it needs the whole
+//! status.
 
 pub(crate) mod acceptances;
 mod job;

@@ -23,13 +23,16 @@ const BEGIN_DELAY: Duration = MINUTE.saturating_mul(3);
 /// A problem that comes back within this time has not ended.
 const END_DELAY: Duration = MINUTE.saturating_mul(2);
 
-/// A change of this age joins a message that is sent anyway. The problems of one fault begin and end seconds apart.
+/// A change of this age joins a message that is sent anyway. The problems of one fault begin and
+/// end seconds apart.
 const JOIN_DELAY: Duration = MINUTE;
 
-/// The most time that one look accounts for. A process that was suspended has seen nothing meanwhile.
+/// The most time that one look accounts for. A process that was suspended has seen nothing
+/// meanwhile.
 const STEP_MAX: Duration = Duration::from_secs(30);
 
-/// A node begins deliveries in the first half of its turn, so that they are recorded before the next turn.
+/// A node begins deliveries in the first half of its turn, so that they are recorded before the
+/// next turn.
 const TURN_SECONDS: u64 = 30;
 
 /// While clients write over slow lines, some copies are always under way.
@@ -49,7 +52,8 @@ fn find_alert_delay(problem: &Problem) -> AlertDelay {
 /// How long a problem must last for a message.
 fn choose_delay(problem: &Problem) -> Duration {
     if problem.is(code::SLOW_REQUESTS) {
-        // It stays for five minutes after a short stall. A household line holds up each large upload.
+        // It stays for five minutes after a short stall. A household line holds up each large
+        // upload.
         return if problem.subject == Subject::Node { DAY / 4 } else { BEGIN_DELAY + 5 * MINUTE };
     }
     match find_alert_delay(problem) {
@@ -73,7 +77,8 @@ pub(crate) struct Survey {
     pub accepted: Vec<Problem>,
     /// Whether the options of the nodes differ, be that accepted or not.
     has_differences: bool,
-    /// The problems of a planned absence. They begin no alert, end none, and explain no other problem.
+    /// The problems of a planned absence. They begin no alert, end none, and explain no other
+    /// problem.
     excused: Vec<ProblemKey>,
     /// A smaller lag begins no alert, and ends none.
     is_lagging: bool,
@@ -141,7 +146,8 @@ impl Survey {
         !is_small && !self.problems.iter().any(|cause| follows_from(&self.status, problem, cause))
     }
 
-    /// The problems that deserve an alert if they last for another [`BEGIN_DELAY`]. A rule of Prometheus waits for that time.
+    /// The problems that deserve an alert if they last for another [`BEGIN_DELAY`]. A rule of
+    /// Prometheus waits for that time.
     pub fn list_pressing_problems(&self) -> impl Iterator<Item = &Problem> {
         let now = self.status.now.wall;
         self.problems.iter().filter(move |problem| {
@@ -186,7 +192,8 @@ impl Survey {
         if is_blind || problem.node.is_some_and(is_away) || self.excused.contains(&problem.key()) {
             return false;
         }
-        // Nodes that see different things must not begin and end a problem in turn. So its sender decides, while it can.
+        // Nodes that see different things must not begin and end a problem in turn. So its sender
+        // decides, while it can.
         NodeId::from_hex(&alert.sender).is_none_or(|sender| {
             let is_disputed = problem.is(code::NO_QUORUM)
                 || (problem.is(code::NODE_DOWN) && problem.node == Some(own));
@@ -195,7 +202,8 @@ impl Survey {
         })
     }
 
-    /// Whether a problem has left the list only because the operator has accepted it, or because its quota is now full.
+    /// Whether a problem has left the list only because the operator has accepted it, or because
+    /// its quota is now full.
     fn is_unresolved(&self, sent: &Problem) -> bool {
         let is_full = |it: &Problem| it.is(code::QUOTA_FULL) && it.subject == sent.subject;
         (sent.is(code::DIFFERENT_OPTIONS) && self.has_differences)
@@ -214,7 +222,8 @@ impl Survey {
         }
     }
 
-    /// The message that is due for a target that has received `sent`, and the list that replaces `sent` after it.
+    /// The message that is due for a target that has received `sent`, and the list that replaces
+    /// `sent` after it.
     ///
     /// An accepted problem is not resolved, so it leaves the list without a message.
     pub fn plan_message(

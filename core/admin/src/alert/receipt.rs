@@ -5,7 +5,8 @@ use mews_domain::alert::{AlertFormat, AlertTarget};
 
 use super::message::clip_text;
 
-/// Healthchecks answers a ping that it ignores with status 200, and `OK (not found)` or `OK (rate limited)`.
+/// Healthchecks answers a ping that it ignores with status 200, and `OK (not found)` or
+/// `OK (rate limited)`.
 const IGNORED_PING: &str = "OK (";
 
 const QUOTED_MAX: usize = 200;

@@ -1,4 +1,5 @@
-//! The health in a sentence: what works, with how many copies, and a short cause. The problems have the details.
+//! The health in a sentence: what works, with how many copies, and a short cause. The problems have
+//! the details.
 
 use std::collections::BTreeMap;
 
@@ -133,7 +134,8 @@ impl Findings<'_> {
         }
     }
 
-    /// A part of the first sentence, and a further sentence if the number in that part is not proven.
+    /// A part of the first sentence, and a further sentence if the number in that part is not
+    /// proven.
     fn describe_copies(&self, wanted: usize) -> (String, &'static str) {
         let (proven, most) = self.availability.complete_copies;
         let expected = self.availability.expected_copies.min(wanted);
@@ -163,7 +165,8 @@ impl Findings<'_> {
         }
     }
 
-    /// The missing quorum. It is a number of the cluster's nodes only if each of them has a copy of everything.
+    /// The missing quorum. It is a number of the cluster's nodes only if each of them has a copy of
+    /// everything.
     fn describe_need(&self) -> Option<String> {
         let lineage = &self.status.lineage;
         let layout = lineage.current().filter(|_| lineage.active().count() == 1)?;

@@ -1,4 +1,5 @@
-//! Finds nodes that seem to be in one place, and are in different zones only because nobody has named any.
+//! Finds nodes that seem to be in one place, and are in different zones only because nobody has
+//! named any.
 
 use std::{net::SocketAddr, time::Duration};
 

@@ -1,7 +1,8 @@
 //! The answers for load balancers and for the health checks of containers.
 //!
-//! A node that fails them gets no requests, and so none of the deletions that cure a full disk. Uploads stop just above the
-//! reserve of a disk. So these answers count a disk as full only once nothing but its reserve is left.
+//! A node that fails them gets no requests, and so none of the deletions that cure a full disk.
+//! Uploads stop just above the reserve of a disk. So these answers count a disk as full only once
+//! nothing but its reserve is left.
 
 use mews_cluster::{
     node::{

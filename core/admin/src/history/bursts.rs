@@ -20,7 +20,8 @@ use super::{
 };
 use crate::{error::AdminError, undo::find_horizon};
 
-/// The largest bursts come first, because the last deletion is often harmless, such as that of a lock file.
+/// The largest bursts come first, because the last deletion is often harmless, such as that of a
+/// lock file.
 const LARGEST_OFFERED: usize = 3;
 
 /// The newest ones follow, because an accident can also be a single file.
@@ -33,7 +34,8 @@ pub(super) async fn list_bursts(
     if request.since.is_some() {
         return search_bursts(cx, &request).await;
     }
-    // The history reaches back months. Its largest bursts must not displace those that can still be undone.
+    // The history reaches back months. Its largest bursts must not displace those that can still be
+    // undone.
     let horizon = find_horizon(cx).await;
     let since = Some(date::to_iso8601(horizon));
     let mut recent = search_bursts(cx, &ListHistoryRequest { since, ..request.clone() }).await?;
@@ -75,7 +77,8 @@ async fn search_bursts(
     Ok(answer)
 }
 
-/// The deletions that the history of any node lacks. Behind a load balancer, each node may have served the start of a burst.
+/// The deletions that the history of any node lacks. Behind a load balancer, each node may have
+/// served the start of a burst.
 #[derive(Default)]
 struct Losses {
     /// By the kind of actor.

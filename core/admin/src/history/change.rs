@@ -1,7 +1,7 @@
 //! Records each change through the Admin API. The [`Effect`] of a call says how.
 //!
-//! **Invariant:** a text of a request is recorded only if its field is in [`SHOWN_FIELDS`]. So a new secret stays out by default.
-//! A secret in the wrong field is recognised by its form.
+//! **Invariant:** a text of a request is recorded only if its field is in [`SHOWN_FIELDS`]. So a
+//! new secret stays out by default. A secret in the wrong field is recognised by its form.
 
 use mews_admin_api::{
     api::GetClusterStatusResponse,
@@ -157,7 +157,8 @@ impl PendingChange {
             }
         } else if call == Call::UndoDeletions {
             let restored = &answer["restored"]["objects"];
-            // An undo has a page for every 1,000 keys of the bucket. In a large one, their entries would displace all others.
+            // An undo has a page for every 1,000 keys of the bucket. In a large one, their entries
+            // would displace all others.
             if has_cursor && restored == 0 {
                 return;
             }
@@ -194,7 +195,8 @@ async fn find_blocks(cx: &Cx, call: Call, body: &Value) -> Vec<Hash> {
     known.inspect_err(|error| log::warn!("cannot look up blocks: {error}")).unwrap_or_default()
 }
 
-/// The nodes of a step by their names, and the answer to a question. The status has them only until the step is done.
+/// The nodes of a step by their names, and the answer to a question. The status has them only until
+/// the step is done.
 pub(crate) fn describe_step(status: &GetClusterStatusResponse, body: &Value) -> Vec<String> {
     let describe_node = |id: &str| {
         let present = status.nodes.iter().map(|node| (&node.id, &node.hostname));

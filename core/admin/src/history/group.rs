@@ -1,4 +1,5 @@
-//! Joins the groups of several nodes. Behind a load balancer, each node has a share of one mass deletion.
+//! Joins the groups of several nodes. Behind a load balancer, each node has a share of one mass
+//! deletion.
 
 use std::collections::BTreeMap;
 

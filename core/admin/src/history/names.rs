@@ -1,6 +1,7 @@
 //! Finds the names of the buckets, access keys and admin tokens that entries identify only by ID.
 //!
-//! All reads are local, because the history needs no quorum. Tombstones keep their names, so deleted items are found too.
+//! All reads are local, because the history needs no quorum. Tombstones keep their names, so
+//! deleted items are found too.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -26,7 +27,8 @@ enum Credential {
     Token(String),
 }
 
-/// Fills in missing bucket names, and starts the `detail` of a call about a key or a token with `keyName` or `tokenName`.
+/// Fills in missing bucket names, and starts the `detail` of a call about a key or a token with
+/// `keyName` or `tokenName`.
 pub(super) async fn add_names(cx: &Cx, entries: &mut [HistoryEntry]) -> Result<(), PeerError> {
     add_credential_names(cx, entries).await?;
     add_bucket_names(cx, entries).await
@@ -66,7 +68,8 @@ fn find_credential(entry: &HistoryEntry) -> Option<Credential> {
     id.map(Credential::Key)
 }
 
-/// The ID in `field="ID"`. No part of another value can match, because quotes inside values are escaped.
+/// The ID in `field="ID"`. No part of another value can match, because quotes inside values are
+/// escaped.
 fn find_id(detail: &str, field: &str) -> Option<String> {
     let start = format!("{field}=\"");
     let id = detail.split(' ').find_map(|word| word.strip_circumfix(&start, '"'));

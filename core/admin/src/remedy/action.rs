@@ -1,4 +1,5 @@
-//! The steps that Mews takes for the operator. Each is first planned, and taken only if its plan is still the same.
+//! The steps that Mews takes for the operator. Each is first planned, and taken only if its plan is
+//! still the same.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -11,8 +11,8 @@ use mews_cluster::problem::{code, join_some};
 const UNDO_HINT: &str = "`mews lost` shows whether `mews undo` can bring back earlier contents \
                          of lost objects.";
 
-/// Adds a choice for each backup to the questions about lost data. The operator carries it out, where its folder is.
-/// Also mentions the undo.
+/// Adds a choice for each backup to the questions about lost data. The operator carries it out,
+/// where its folder is. Also mentions the undo.
 pub(crate) fn offer_restores(status: &mut api::GetClusterStatusResponse) {
     let gives_up = |choice: &api::ChoiceResp| {
         matches!(choice.kind, ChoiceKind::AcceptLoss | ChoiceKind::DeleteObjects)

@@ -147,8 +147,8 @@ async fn estimate_stored_bytes(cx: &Cx, status: &Status) -> Option<u64> {
     }
 }
 
-/// Where the copies are after a change, what moves, and which failure the cluster then survives. `reusing` has its
-/// copies on its disks already.
+/// Where the copies are after a change, what moves, and which failure the cluster then survives.
+/// `reusing` has its copies on its disks already.
 pub(crate) fn describe_outcome(
     status: &Status,
     plan: &LayoutPlan,

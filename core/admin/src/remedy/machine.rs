@@ -33,8 +33,8 @@ fn reaches_no_member(status: &Status) -> bool {
     others.len() > 1 && others.iter().all(|node| !removal::is_running(status, *node))
 }
 
-/// Whether the queried node has never had a role, and reaches no node that has one. No layout change waits for such a node,
-/// so the cluster may have replaced all nodes that it knows.
+/// Whether the queried node has never had a role, and reaches no node that has one. No layout
+/// change waits for such a node, so the cluster may have replaced all nodes that it knows.
 ///
 /// Roles do not count if no earlier member has acknowledged their layout. Nodes that are cut off
 /// may have applied it among themselves, and then nobody else waits for them either.
@@ -52,7 +52,8 @@ fn is_stranded(status: &Status) -> bool {
     !has_had_role(status.node) && !lineage.members().into_iter().any(is_reached)
 }
 
-/// Replaces the question at a stranded node, where "it is destroyed" would found a second, empty store.
+/// Replaces the question at a stranded node, where "it is destroyed" would found a second, empty
+/// store.
 fn advise_stranded_node(status: &Status, node: NodeId, mut remedy: Remedy) -> Remedy {
     let step = format!(
         "{} This node stores nothing, and its view of the cluster may be out of date. If other \
@@ -228,7 +229,8 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
     if is_stranded(status) { advise_stranded_node(status, node, remedy) } else { remedy }
 }
 
-/// Asks about a node that a problem of the whole cluster waits for. It may be one without a problem of its own.
+/// Asks about a node that a problem of the whole cluster waits for. It may be one without a problem
+/// of its own.
 pub(super) fn ask_about_awaited(status: &Status, problem: &Problem, texts: Texts) -> Remedy {
     let mut awaited = Vec::new();
     if problem.is(code::BLOCKED_LAYOUT) {

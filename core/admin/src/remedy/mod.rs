@@ -1,4 +1,5 @@
-//! The remedy of each problem, and the calls that carry it out. `architecture/remedies.md` has the design.
+//! The remedy of each problem, and the calls that carry it out. `architecture/remedies.md` has the
+//! design.
 
 mod action;
 mod backups;
@@ -121,7 +122,8 @@ fn build_remedy(status: &Status, problem: &Problem) -> Remedy {
     }
 }
 
-/// A step that stops a node, with its effect on requests. It is withheld while the stop of a second node would do harm.
+/// A step that stops a node, with its effect on requests. It is withheld while the stop of a second
+/// node would do harm.
 fn check_restart(status: &Status, node: NodeId, step: String) -> String {
     let Some(outage) = status.assess_without(&[node]).find_outage() else { return step };
     let name = format_id(node);

@@ -260,7 +260,8 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
     lines
 }
 
-/// The undos for the objects of these lost blocks. The preview of a node has their names only as text.
+/// The undos for the objects of these lost blocks. The preview of a node has their names only as
+/// text.
 async fn describe_undos(cx: &Cx, blocks: &[Hash]) -> Result<Vec<String>, AdminError> {
     let found = Box::pin(purge::preview_purge(cx, blocks)).await?;
     let mut offers = undo::find_offers(cx, &found.names, undo::RESCUE_TIME).await;
@@ -269,7 +270,8 @@ async fn describe_undos(cx: &Cx, blocks: &[Hash]) -> Result<Vec<String>, AdminEr
     Ok(offers.describe())
 }
 
-/// Deletes only the objects of blocks that every node has denied having. The node fetches the others again.
+/// Deletes only the objects of blocks that every node has denied having. The node fetches the
+/// others again.
 async fn plan_purge(cx: &Cx, node: NodeId) -> Result<Plan, AdminError> {
     let errors: Vec<api::BlockErrorResp> =
         NodeRequest::new(node, Call::ListBlockErrors, ()).send(cx).await?;

@@ -21,7 +21,8 @@ use crate::accepted::Acceptance;
 /// Nodes that only wait before they adopt a recovery have done so by then.
 const REJOIN_TIME: Duration = Duration::from_secs(150);
 
-/// The question, and each answer that it may have. `{node}` stands for nodes, and `{copies}` for a number of copies.
+/// The question, and each answer that it may have. `{node}` stands for nodes, and `{copies}` for a
+/// number of copies.
 pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, &'static str)>) {
     use ChoiceKind as Kind;
     const LATER: (Kind, &str) = (Kind::Leave, "Decide later");
@@ -43,7 +44,8 @@ pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, 
                 (Kind::Ban, "It was stolen: lock it out, then replace it"),
                 (Kind::Invite, "It is destroyed: invite its successor and wait for it"),
                 (Kind::NewAddress, "Its address has changed"),
-                // Last, because it needs a quorum: its arrival must not change the number of another answer.
+                // Last, because it needs a quorum: its arrival must not change the number of
+                // another answer.
                 (Kind::Away, "It is off on purpose"),
             ],
         ),
@@ -211,7 +213,8 @@ pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, 
     }
 }
 
-/// The question with these answers, in the order of its texts. The operator may always leave a problem as it is.
+/// The question with these answers, in the order of its texts. The operator may always leave a
+/// problem as it is.
 pub(super) fn offer_answers(
     question: Question,
     texts: Texts,
@@ -412,7 +415,8 @@ fn ask_about_weakness(status: &Status, problem: &Problem, texts: Texts) -> Remed
     }
 }
 
-/// Two bans unite once they keep the same nodes, so each side repeats its own with those of the layouts.
+/// Two bans unite once they keep the same nodes, so each side repeats its own with those of the
+/// layouts.
 fn ask_about_rivals(status: &Status, texts: Texts) -> Remedy {
     if !status.undecided_rivals.is_empty() {
         // This node has neither ban, so the nodes of its layouts include the stolen one.
@@ -439,7 +443,8 @@ fn ask_about_fork(status: &Status, problem: &Problem, texts: Texts) -> Remedy {
     }
 }
 
-/// `None` if the fork needs the operator. Any choice would take roles away, or undo the declaration of a loss.
+/// `None` if the fork needs the operator. Any choice would take roles away, or undo the declaration
+/// of a loss.
 fn wait_for_rejoin(fork: &Fork) -> Option<Remedy> {
     let lost = fork.list_undisputed_losses();
     if !lost.is_empty() {
@@ -460,7 +465,8 @@ fn offer_sides(status: &Status) -> Vec<Offer> {
     let Some(fork) = &status.fork else { return Vec::new() };
     let offers = fork.sides.iter().filter_map(|side| {
         let speaker = side.nodes.iter().find(|node| side.lineage.role(**node).is_some());
-        // If both sides have yielded at once, each has the lineage in which the other one has roles.
+        // If both sides have yielded at once, each has the lineage in which the other one has
+        // roles.
         let has_role =
             |node: &&NodeId| fork.sides.iter().any(|it| it.lineage.role(**node).is_some());
         let speaker = *speaker.or_else(|| side.nodes.iter().find(has_role))?;

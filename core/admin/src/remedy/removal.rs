@@ -25,7 +25,8 @@ use super::{
 };
 use crate::{error::AdminError, kept, keyring, recovery};
 
-/// Each adds a layout, and none retires while a further node is missing. A lineage has room for a few more.
+/// Each adds a layout, and none retires while a further node is missing. A lineage has room for a
+/// few more.
 const DECLARATIONS_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +43,8 @@ pub(super) fn is_running(status: &Status, id: NodeId) -> bool {
     status.find_node(id).is_some_and(runs)
 }
 
-/// Spare nodes take the place of the leaving one if copies would be missing otherwise. If the operator has asked for a
-/// replacement, one in its zone does so in any case.
+/// Spare nodes take the place of the leaving one if copies would be missing otherwise. If the
+/// operator has asked for a replacement, one in its zone does so in any case.
 pub(crate) fn choose_change(status: &Status, removal: Removal) -> Change {
     let Removal { node, is_destroyed, is_replaced, .. } = removal;
     let lineage = &status.lineage;
@@ -132,7 +133,8 @@ pub(super) async fn plan_removal(
     Ok(plan)
 }
 
-/// Whether a node has rows that no other one has. One that has joined the yielding side of a fork is in no layout.
+/// Whether a node has rows that no other one has. One that has joined the yielding side of a fork
+/// is in no layout.
 fn has_writes_to_hand_over(status: &Status, id: NodeId) -> bool {
     let since = status.lineage.lost_since(id).filter(|_| status.lineage.is_left_out(id));
     status.find_node(id).is_some_and(|node| node.unconfirmed_rows > 0 || node.handed_over < since)
@@ -257,7 +259,8 @@ pub(crate) fn assess_loss(status: &Status, node: NodeId) -> Loss {
     }
 }
 
-/// Whether the loss of a node would move its share to the survivors, which waiting for its successor avoids.
+/// Whether the loss of a node would move its share to the survivors, which waiting for its
+/// successor avoids.
 pub(super) fn can_await_successor(status: &Status, node: NodeId) -> bool {
     let removal = Removal { node, is_destroyed: true, is_replaced: true, is_stolen: false };
     let lineage = &status.lineage;
@@ -269,7 +272,8 @@ pub(super) fn can_await_successor(status: &Status, node: NodeId) -> bool {
         && lineage.count_storage_after(&change) >= lineage.copies()
 }
 
-/// Only an invitation. The node keeps its place, so that no data moves before its successor has joined.
+/// Only an invitation. The node keeps its place, so that no data moves before its successor has
+/// joined.
 pub(super) fn plan_awaited_successor(status: &Status, node: NodeId) -> Result<Plan, AdminError> {
     let name = format_id(node);
     let line = format!(
@@ -351,7 +355,8 @@ fn describe_ban(
     [first].into_iter().chain(others.map(name_other)).collect()
 }
 
-/// The nodes that a ban keeps by the lineage alone, so that each side of rival bans finds the same ones.
+/// The nodes that a ban keeps by the lineage alone, so that each side of rival bans finds the same
+/// ones.
 pub(super) fn list_common_members(status: &Status) -> BTreeSet<NodeId> {
     let lineage = &status.lineage;
     let roles = lineage.active().chain(lineage.retired()).flat_map(|it| it.roles.keys().copied());

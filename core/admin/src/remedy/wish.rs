@@ -1,4 +1,5 @@
-//! The questions that lead a cluster back to the operator's wish: about copies, zones, and nodes that wait for data.
+//! The questions that lead a cluster back to the operator's wish: about copies, zones, and nodes
+//! that wait for data.
 
 use mews_admin_api::api::{ChoiceKind, RemedyKind};
 use mews_base::id::NodeId;

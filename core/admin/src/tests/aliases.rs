@@ -138,7 +138,8 @@ fn alias_changes_are_visible_on_every_node() {
     }
 }
 
-/// The alias was added during the deletion of the bucket, and the node that added it crashed before it noticed.
+/// The alias was added during the deletion of the bucket, and the node that added it crashed before
+/// it noticed.
 #[test]
 fn dangling_alias_of_a_deleted_bucket_is_reusable() {
     use mews_base::{id::BucketId, time::Stamp};

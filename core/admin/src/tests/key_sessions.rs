@@ -14,8 +14,8 @@ const KEY_ID: &str = "GK0123456789abcdef01234567";
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const DENIED: &str = "403 AccessDenied";
 
-/// The key reads `photos` and writes below its `own/`. It has no permission for `taxes`, and everybody reads `site`.
-/// Each has the object `a`. Also returns the ID of `photos`.
+/// The key reads `photos` and writes below its `own/`. It has no permission for `taxes`, and
+/// everybody reads `site`. Each has the object `a`. Also returns the ID of `photos`.
 fn cluster_with_key() -> (Cluster, String) {
     let mut cluster = Cluster::replicated(3);
     let key = json!({ "accessKeyId": KEY_ID, "secretAccessKey": SECRET, "name": "tablet" });

@@ -1,4 +1,5 @@
-//! The names of nodes during and after a replacement, and the copies in an outage, for statuses that are made up.
+//! The names of nodes during and after a replacement, and the copies in an outage, for statuses
+//! that are made up.
 
 use mews_admin_api::node_names::NodeNames;
 use mews_cluster::{placement::lineage::Change, problem::format_id};

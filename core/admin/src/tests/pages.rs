@@ -10,8 +10,8 @@ use mews_store::{
 };
 use serde_json::{Value, json};
 
-/// Grows a list to one item less, exactly, and one more than one and two pages. At each length, `list` must return all
-/// names that `add` has got.
+/// Grows a list to one item less, exactly, and one more than one and two pages. At each length,
+/// `list` must return all names that `add` has got.
 fn check_page_edges(
     mut host: Host,
     page: usize,

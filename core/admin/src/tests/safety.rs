@@ -59,7 +59,8 @@ fn build_three_copies(zones: &str) -> Status {
     build_cluster(zones, Parameters::default())
 }
 
-/// Only the `open` nodes accept connections from other zones. The first of them relays all other pairs.
+/// Only the `open` nodes accept connections from other zones. The first of them relays all other
+/// pairs.
 fn open_ports(status: &mut Status, open: &[usize]) {
     let lineage = Arc::clone(&status.lineage);
     let find_zone = |number| lineage.role(id(number)).map(|role| &role.zone);

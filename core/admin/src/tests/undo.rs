@@ -1,4 +1,5 @@
-//! UndoDeletions within one bucket. Only the first node reads its snapshots here; the simulator has several.
+//! UndoDeletions within one bucket. Only the first node reads its snapshots here; the simulator has
+//! several.
 
 use std::time::Duration;
 
@@ -479,7 +480,8 @@ fn after_any_failed_commit_a_repeated_undo_brings_the_object_back() {
     }
 }
 
-/// Three nodes and a deleted object with so many parts that a page cannot finish it, between two small ones.
+/// Three nodes and a deleted object with so many parts that a page cannot finish it, between two
+/// small ones.
 fn delete_very_large_object() -> (Store, Vec<u8>) {
     let mut store = Store::new(3);
     let parts: Vec<_> = (0..40).map(|seed| build_body(seed, 200)).collect();

@@ -1,7 +1,7 @@
 //! Finds the source of an undo, which may be deleted, and finds or creates its target.
 //!
-//! A deleted bucket comes back as a new one: private, and without permissions. The undo never changes the settings of any
-//! other bucket.
+//! A deleted bucket comes back as a new one: private, and without permissions. The undo never
+//! changes the settings of any other bucket.
 
 use std::{
     cmp::Reverse,
@@ -41,7 +41,8 @@ use mews_store::{
 use super::former::FormerBucket;
 use crate::{error::AdminError, row::parse_bucket_id};
 
-/// The setting of a bucket that an undo has created. It has the ID of the source, so that a repeated undo continues.
+/// The setting of a bucket that an undo has created. It has the ID of the source, so that a
+/// repeated undo continues.
 const SOURCE_SETTING: &str = "undo-of";
 
 /// The bucket whose deletions are undone.
@@ -253,7 +254,8 @@ fn describe_need_of_name(cause: String) -> AdminError {
     AdminError::conflict(ErrorCode::BucketAlreadyExists, message).with_refusal(Refusal::NameTaken)
 }
 
-/// Gives the new bucket the returning settings that have rows of their own. Like the others, they keep their stamps.
+/// Gives the new bucket the returning settings that have rows of their own. Like the others, they
+/// keep their stamps.
 async fn copy_setting_rows(
     cx: &Cx,
     id: BucketId,
@@ -289,7 +291,8 @@ impl UndoTarget {
         Some(UndoWriter::new(cx, self.id?, &self.name, self.row.clone(), self.read_at))
     }
 
-    /// The first key after `after` that another bucket than the source has. Earlier keys need no read of their own.
+    /// The first key after `after` that another bucket than the source has. Earlier keys need no
+    /// read of their own.
     pub(super) async fn find_first_key(
         &self,
         cx: &Cx,

@@ -9,7 +9,8 @@ use mews_base::{
 use mews_cluster::view::Ring;
 use mews_domain::undo::source::SnapshotSource;
 
-/// The nodes without a snapshot, in the partitions where too few have one. A quorum has each acknowledged row and block.
+/// The nodes without a snapshot, in the partitions where too few have one. A quorum has each
+/// acknowledged row and block.
 pub(super) fn list_needed_nodes(ring: &Ring, with_snapshot: &[NodeId]) -> BTreeSet<NodeId> {
     let mut needed = BTreeSet::new();
     for (position, _) in ring.partitions() {
@@ -21,10 +22,11 @@ pub(super) fn list_needed_nodes(ring: &Ring, with_snapshot: &[NodeId]) -> BTreeS
     needed
 }
 
-/// Drops the snapshots of nodes without partitions, if the present layout has its own snapshots from before `since`.
+/// Drops the snapshots of nodes without partitions, if the present layout has its own snapshots
+/// from before `since`.
 ///
-/// Such a node may have been removed while it was off. Its snapshots then have all objects that were deleted in the meantime,
-/// and no other source still has their tombstones.
+/// Such a node may have been removed while it was off. Its snapshots then have all objects that
+/// were deleted in the meantime, and no other source still has their tombstones.
 pub(super) fn drop_superseded(ring: &Ring, since: Timestamp, snapshots: &mut Vec<SnapshotSource>) {
     let of_present_layout = snapshots
         .iter()
@@ -36,7 +38,8 @@ pub(super) fn drop_superseded(ring: &Ring, since: Timestamp, snapshots: &mut Vec
     }
 }
 
-/// Whether these nodes include a quorum of each shard. A single replica may have been off, and have only old versions.
+/// Whether these nodes include a quorum of each shard. A single replica may have been off, and have
+/// only old versions.
 pub(super) fn has_quorums(ring: &Ring, shards: &[Position], nodes: &[NodeId]) -> bool {
     shards.iter().all(|position| {
         let replicas = ring.replicas(*position);
@@ -44,8 +47,9 @@ pub(super) fn has_quorums(ring: &Ring, shards: &[Position], nodes: &[NodeId]) ->
     })
 }
 
-/// The replicas of the shards that are in no snapshot. A day after a deletion in such a shard, nothing even names the object.
-/// A shard needs no snapshot if one of its holders is among `with_trash`.
+/// The replicas of the shards that are in no snapshot. A day after a deletion in such a shard,
+/// nothing even names the object. A shard needs no snapshot if one of its holders is among
+/// `with_trash`.
 pub(super) fn list_uncovered_nodes(
     ring: &Ring,
     shards: &[Position],

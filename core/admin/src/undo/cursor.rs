@@ -1,4 +1,5 @@
-//! The only state of an undo. The client sends it back, so a forged one may do less than a true one, but never more.
+//! The only state of an undo. The client sends it back, so a forged one may do less than a true
+//! one, but never more.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +13,14 @@ use crate::error::AdminError;
 pub(super) struct Cursor {
     /// The last key that is done.
     pub after: Option<Vec<u8>>,
-    /// For `overwrite`, by the ID of each node: its snapshots with greater numbers began after the request.
+    /// For `overwrite`, by the ID of each node: its snapshots with greater numbers began after the
+    /// request.
     pub baselines: Option<BTreeMap<String, u64>>,
     /// For `overwrite`: a time after these snapshots, and before the first write.
     pub overwrites_before: Option<Timestamp>,
     pub upload: Option<UnfinishedUpload>,
-    /// For `until`: an earlier page has found no gap. The undo's own writes may overflow the trash, and that gap must not
-    /// revive later deletions.
+    /// For `until`: an earlier page has found no gap. The undo's own writes may overflow the trash,
+    /// and that gap must not revive later deletions.
     pub had_all_writes: bool,
 }
 

@@ -9,7 +9,8 @@ use mews_store::table::access::BucketRow;
 
 use super::{bucket::UndoSource, coverage::has_quorums, listing::KeyPage};
 
-/// A new store creates its first bucket a moment before its trash begins. That is not worth a gap in each plan.
+/// A new store creates its first bucket a moment before its trash begins. That is not worth a gap
+/// in each plan.
 const START_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The trash of one node, as far as it concerns one bucket.

@@ -1,7 +1,8 @@
-//! Reads a page of a bucket's keys, with their tombstones, from all snapshots, all present replicas and each trash.
+//! Reads a page of a bucket's keys, with their tombstones, from all snapshots, all present replicas
+//! and each trash.
 //!
-//! The page ends where the first truncated list ends. So each source has answered for each of its keys, and its memory does
-//! not depend on the size of the bucket.
+//! The page ends where the first truncated list ends. So each source has answered for each of its
+//! keys, and its memory does not depend on the size of the bucket.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,7 +56,8 @@ const PAGE_ROWS: usize = 16_384;
 /// The rows of one list. The greatest is that of a listing of S3.
 const LIST_ROWS: (usize, usize) = (32, 1000);
 
-/// The bytes per second that a line needs for each row of a page. Rows of 300 bytes then arrive within three seconds.
+/// The bytes per second that a line needs for each row of a page. Rows of 300 bytes then arrive
+/// within three seconds.
 const RATE_PER_ROW: u64 = 100;
 
 pub(super) struct KeyPage {
@@ -152,7 +154,8 @@ pub(super) async fn read_keys(
     };
     let silent_nodes = page.add_trashes(cx, trashes, &query, period).await;
     complete_nodes.retain(|node| !silent_nodes.contains(node));
-    // Otherwise a timeout would choose an older version, which a repeated undo takes for a later write.
+    // Otherwise a timeout would choose an older version, which a repeated undo takes for a later
+    // write.
     if !has_quorums(&cx.view().ring, &positions, &complete_nodes) {
         let message = "the snapshots or trash that hold part of this bucket did not respond; check \
                        `mews status`, then retry";
@@ -190,7 +193,8 @@ impl KeyPage {
         silent_nodes
     }
 
-    /// Skips the versions that were replaced in the `expired` period. They await a sweep, and their blocks are gone.
+    /// Skips the versions that were replaced in the `expired` period. They await a sweep, and their
+    /// blocks are gone.
     fn add_trash(&mut self, mut trash: TrashSource, listed: TrashPage, expired: Range<Timestamp>) {
         if listed.truncated
             && let Some(last) = listed.entries.last()
@@ -227,8 +231,8 @@ impl KeyPage {
     }
 }
 
-/// Of a key with many entries, a trash lists only the ones around the time of the query, and the newest. The last version
-/// from before `until` then needs a second query.
+/// Of a key with many entries, a trash lists only the ones around the time of the query, and the
+/// newest. The last version from before `until` then needs a second query.
 fn list_trash(
     cx: &Cx,
     node: NodeId,
@@ -280,8 +284,8 @@ fn describe_failure(snapshot: &SnapshotSource, error: &PeerError) -> String {
     format!("cannot read its snapshot {name}: {error}")
 }
 
-/// The rows of each list. `slowest_rate` is that of the slowest incoming line, in bytes per second. Each page costs several
-/// round trips, so distance alone must not shorten it.
+/// The rows of each list. `slowest_rate` is that of the slowest incoming line, in bytes per second.
+/// Each page costs several round trips, so distance alone must not shorten it.
 fn choose_limit(slowest_rate: Option<u64>, lists: usize) -> usize {
     let (least, most) = LIST_ROWS;
     let carried = slowest_rate.and_then(|rate| usize::try_from(rate / RATE_PER_ROW).ok());
@@ -375,7 +379,8 @@ impl<'a> ListReader<'a> {
     }
 }
 
-/// The records of the keys that all lists cover, and the last of these keys if a list has further ones.
+/// The records of the keys that all lists cover, and the last of these keys if a list has further
+/// ones.
 fn merge_lists(
     lists: Vec<(Origin, ShardList)>,
 ) -> Result<(Vec<KeyRecord>, Option<Vec<u8>>), AdminError> {

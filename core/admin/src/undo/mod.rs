@@ -1,7 +1,8 @@
-//! UndoDeletions: brings the deleted objects of a bucket back, a page of keys at a time. See `architecture/undo.md`.
+//! UndoDeletions: brings the deleted objects of a bucket back, a page of keys at a time. See
+//! `architecture/undo.md`.
 //!
-//! The node remembers nothing between pages. Each page asks all nodes for their snapshots again, so it has a fresh view, and
-//! an interrupted undo can simply be repeated.
+//! The node remembers nothing between pages. Each page asks all nodes for their snapshots again, so
+//! it has a fresh view, and an interrupted undo can simply be repeated.
 
 mod bucket;
 mod contents;
@@ -166,7 +167,8 @@ async fn undo_page(
     Ok(page)
 }
 
-/// Begins a page with the reach of its sources. Fails if no source can have a deleted object of the bucket.
+/// Begins a page with the reach of its sources. Fails if no source can have a deleted object of the
+/// bucket.
 fn describe_sources(
     cx: &Cx,
     source: &UndoSource,
@@ -202,7 +204,8 @@ fn describe_sources(
     Ok(page)
 }
 
-/// Whether the undo is about to replace objects, and has not yet made sure that they can come back in turn.
+/// Whether the undo is about to replace objects, and has not yet made sure that they can come back
+/// in turn.
 fn needs_preparation(request: &UndoRequest, target: &UndoTarget, cursor: &Cursor) -> bool {
     request.overwrite
         && !request.dry_run

@@ -24,7 +24,8 @@ use mews_store::table::{
 
 use super::{bucket::UndoTarget, contents::check_contents, cursor::Cursor, overwrite};
 
-/// A further attempt follows only a change of the bucket's rules, or the move of the key to another shard.
+/// A further attempt follows only a change of the bucket's rules, or the move of the key to another
+/// shard.
 const ATTEMPTS_MAX: usize = 3;
 
 /// What all objects of a page share.
@@ -37,7 +38,8 @@ pub(super) struct ObjectUndo<'a> {
     pub trashes: Vec<NodeId>,
     pub source: BucketId,
     pub target: &'a UndoTarget,
-    /// See [`UndoTarget::find_first_key`]. The condition of a write still finds a key that has arrived since.
+    /// See [`UndoTarget::find_first_key`]. The condition of a write still finds a key that has
+    /// arrived since.
     pub first_target_key: Option<Vec<u8>>,
     /// `None` in the dry run for a bucket that does not exist yet.
     pub writer: Option<UndoWriter>,
@@ -170,7 +172,8 @@ impl ObjectUndo<'_> {
         )))
     }
 
-    /// `None` if the writer has got a newer row of the bucket, by which the object must be judged again.
+    /// `None` if the writer has got a newer row of the bucket, by which the object must be judged
+    /// again.
     async fn try_object(
         &self,
         mut writer: Option<&mut UndoWriter>,

@@ -1,7 +1,8 @@
 //! Makes sure that each object that an undo replaces can come back in turn.
 //!
-//! Unless versioning keeps it, the nodes first take a snapshot. The undo then replaces only versions that such a snapshot
-//! has, and that are from before one time. A second undo since that time reverses the first.
+//! Unless versioning keeps it, the nodes first take a snapshot. The undo then replaces only
+//! versions that such a snapshot has, and that are from before one time. A second undo since that
+//! time reverses the first.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +46,8 @@ pub(super) async fn prepare(
     Ok(Cursor { overwrites_before: Some(cx.now().wall), ..cursor })
 }
 
-/// Behind a load balancer, a page may reach a node with a slower clock. The reversal would take its writes for earlier ones.
+/// Behind a load balancer, a page may reach a node with a slower clock. The reversal would take its
+/// writes for earlier ones.
 pub(super) fn check_clock(cursor: &Cursor, now: Timestamp) -> Result<(), AdminError> {
     if cursor.overwrites_before.is_some_and(|time| now < time) {
         let message = "this node's clock is behind that of the node that started the undo; retry, \
@@ -103,7 +105,8 @@ async fn describe_failure(cx: &Cx, nodes: &BTreeSet<NodeId>) -> AdminError {
         .with_refusal(Refusal::SnapshotFailed)
 }
 
-/// Whether a second undo could bring the present row back, after a write under this row of the bucket.
+/// Whether a second undo could bring the present row back, after a write under this row of the
+/// bucket.
 pub(super) fn is_reversible(
     cursor: &Cursor,
     snapshots: &[SnapshotSource],

@@ -37,16 +37,20 @@ use super::{
 };
 use crate::error::AdminError;
 
-/// A page begins no further object after this time. A layout change waits for the page, and a client for ten minutes.
+/// A page begins no further object after this time. A layout change waits for the page, and a
+/// client for ten minutes.
 pub(super) const PAGE_TIME: Duration = Duration::from_secs(20);
 
-/// The bytes of all objects in flight. Their holders read and hash these, and a slow disk must do so within seconds.
+/// The bytes of all objects in flight. Their holders read and hash these, and a slow disk must do
+/// so within seconds.
 const WEIGHT_MAX: u64 = 4 * CHUNK_BYTES;
 
-/// An object with parts and more blocks than this may take several pages. With blocks of 1 MiB, that is 1 GiB.
+/// An object with parts and more blocks than this may take several pages. With blocks of 1 MiB,
+/// that is 1 GiB.
 const LARGE_OBJECT_BLOCKS: u64 = 1024;
 
-/// Returns the cursor of the next page. `last_key` is that of the records, unless they are the last ones.
+/// Returns the cursor of the next page. `last_key` is that of the records, unless they are the last
+/// ones.
 pub(super) async fn undo_keys(
     undo: &ObjectUndo<'_>,
     mut records: Vec<KeyRecord>,
@@ -135,7 +139,8 @@ pub(super) async fn undo_keys(
     Ok(Some(Cursor { after, upload: unfinished, ..undo.cursor.clone() }))
 }
 
-/// An interrupted undo may have left an object on one replica. This run takes that object for restored, so reads must find it.
+/// An interrupted undo may have left an object on one replica. This run takes that object for
+/// restored, so reads must find it.
 async fn complete_interrupted_writes(
     undo: &ObjectUndo<'_>,
     records: &[KeyRecord],
@@ -158,7 +163,8 @@ async fn complete_interrupted_writes(
     flow::try_join_bounded(writes.collect()).await.map(drop)
 }
 
-/// Aborts the upload of the last page, unless the next page continues it. That changes nothing if it is complete.
+/// Aborts the upload of the last page, unless the next page continues it. That changes nothing if
+/// it is complete.
 async fn abandon_earlier_upload(undo: &ObjectUndo<'_>, unfinished: Option<&UnfinishedUpload>) {
     if let (Some(earlier), Some(writer)) = (&undo.cursor.upload, &undo.writer)
         && Some(earlier) != unfinished
@@ -370,7 +376,8 @@ impl Tally<'_> {
         }
     }
 
-    /// A public ACL counts also without `allowAccess`, because the operator may allow it after the plan.
+    /// A public ACL counts also without `allowAccess`, because the operator may allow it after the
+    /// plan.
     fn is_public(&self, wanted: &WantedObject<'_>) -> bool {
         let bucket = &self.undo.target.row;
         effective_acl(bucket, wanted.candidate.sighting.row.attrs.acl.value) != Acl::Private

@@ -1,6 +1,7 @@
 //! Finds the undo that brings back earlier contents of a lost object.
 //!
-//! A dry run would not do: it looks for no block, and the loss may have taken the earlier contents too.
+//! A dry run would not do: it looks for no block, and the loss may have taken the earlier contents
+//! too.
 
 use std::time::Duration;
 
@@ -37,7 +38,8 @@ use crate::error::AdminError;
 /// A call begins no further check after this time, because a layout change waits for it.
 pub(crate) const RESCUE_TIME: Duration = Duration::from_secs(5);
 
-/// The earlier versions of one key that are tried. Each asks all nodes, and a slow node may have missed the data of several.
+/// The earlier versions of one key that are tried. Each asks all nodes, and a slow node may have
+/// missed the data of several.
 const VERSIONS_MAX: usize = 8;
 
 /// Checks lost objects for about `time`, and counts the rest.

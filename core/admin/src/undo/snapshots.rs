@@ -1,4 +1,5 @@
-//! The snapshots that the nodes offer to an undo: ListSnapshots and RequestSnapshot, and their answers from all nodes.
+//! The snapshots that the nodes offer to an undo: ListSnapshots and RequestSnapshot, and their
+//! answers from all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +44,8 @@ pub(crate) async fn request_own_snapshot(
 pub(super) struct Offers {
     /// Without their rows of the bucket.
     pub snapshots: Vec<SnapshotSource>,
-    /// Without the facts that only a listing of the bucket tells. Empty while a node of the cluster has no trash.
+    /// Without the facts that only a listing of the bucket tells. Empty while a node of the cluster
+    /// has no trash.
     pub trashes: Vec<TrashSource>,
     /// The nodes that are still making a requested snapshot.
     pub busy: BTreeSet<NodeId>,

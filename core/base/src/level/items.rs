@@ -9,7 +9,8 @@ const LISTS: [(Level, &str); 2] = [
     (Level::CURRENT, include_str!("../../../../testdata/encodings/level-11.txt")),
 ];
 
-/// Levels by the kind or type of an item, and its encoded name. For a field of a variant, that is `variant.field`.
+/// Levels by the kind or type of an item, and its encoded name. For a field of a variant, that is
+/// `variant.field`.
 pub type ItemLevels = BTreeMap<(&'static str, &'static str), Level>;
 
 pub fn list_levels() -> ItemLevels {

@@ -1,7 +1,7 @@
 //! All metrics, with names, labels and help texts.
 //!
-//! Metrics that Garage has too keep its names, so that its dashboards and alerts work. Others begin with `mews_` and
-//! follow Prometheus's naming rules.
+//! Metrics that Garage has too keep its names, so that its dashboards and alerts work. Others begin
+//! with `mews_` and follow Prometheus's naming rules.
 
 use std::fmt::Write as _;
 

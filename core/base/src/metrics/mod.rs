@@ -1,17 +1,19 @@
 //! A node's metrics for Prometheus: `GET /metrics` of the Admin API.
 //!
-//! Each node has one [`Metrics`] of atomic numbers. Tasks find it in their view; the database and the block store get
-//! it at the start. Only the metrics page reads it.
+//! Each node has one [`Metrics`] of atomic numbers. Tasks find it in their view; the database and
+//! the block store get it at the start. Only the metrics page reads it.
 //!
-//! **Architecture Invariant:** no decision depends on a metric. So metrics may be shared where state may not, and a run
-//! of the simulator does not depend on them.
+//! **Architecture Invariant:** no decision depends on a metric. So metrics may be shared where
+//! state may not, and a run of the simulator does not depend on them.
 //!
-//! The state of the cluster and of jobs, and the sizes of tables, are not counted here: the page reads them on request.
-//! Labels are names in the program (operations, statuses, tables), nodes of the cluster, or a bounded number of
-//! buckets. This bounds the memory of all metrics to a few hundred KiB.
+//! The state of the cluster and of jobs, and the sizes of tables, are not counted here: the page
+//! reads them on request. Labels are names in the program (operations, statuses, tables), nodes of
+//! the cluster, or a bounded number of buckets. This bounds the memory of all metrics to a few
+//! hundred KiB.
 //!
-//! These are plain atomics, because the existing crates for metrics do not fit. They end the name of each counter with
-//! `_total`, which Garage does not, and keep labels in a hash table behind a lock, with a seed of its own.
+//! These are plain atomics, because the existing crates for metrics do not fit. They end the name
+//! of each counter with `_total`, which Garage does not, and keep labels in a hash table behind a
+//! lock, with a seed of its own.
 
 pub mod family;
 pub mod page;
@@ -56,7 +58,8 @@ pub struct Metrics {
     pub data_space: SpaceMetrics,
     /// Space in the metadata directory.
     pub metadata_space: SpaceMetrics,
-    /// The size of the newest daily snapshot, or 0. The host keeps it here, so that the statistics wake no disk.
+    /// The size of the newest daily snapshot, or 0. The host keeps it here, so that the statistics
+    /// wake no disk.
     pub snapshot_bytes: Gauge,
 }
 

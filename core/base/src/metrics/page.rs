@@ -19,7 +19,8 @@ pub struct MetricsPage {
 }
 
 impl MetricsPage {
-    /// Adds a sample, with a value for each of the family's labels. Samples of one family must follow each other.
+    /// Adds a sample, with a value for each of the family's labels. Samples of one family must
+    /// follow each other.
     pub fn sample(&mut self, family: &'static Family, labels: &[&str], value: impl Display) {
         self.begin_family(family);
         self.write_line(family, "", (labels, None), value);

@@ -131,7 +131,8 @@ impl<S: Scale> Histogram<S> {
         self.sum.fetch_add(value, Relaxed);
     }
 
-    /// The upper bound of each bucket as text, and the number of values up to it; `+Inf` is the last.
+    /// The upper bound of each bucket as text, and the number of values up to it; `+Inf` is the
+    /// last.
     pub fn cumulative(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let limits = S::LIMITS.iter().map(|(_, text)| *text).chain(["+Inf"]);
         let mut below = 0;

@@ -1,11 +1,12 @@
 //! The history of a node: who has changed or deleted what, and which requests were slow.
 //!
-//! A task encodes each entry as a line, and emits it as [`Effect::Record`](crate::effect::Effect::Record) without
-//! waiting. The host appends it to the file of its [`Section`]. The history is neither replicated nor synced, and no
-//! decision depends on it.
+//! A task encodes each entry as a line, and emits it as
+//! [`Effect::Record`](crate::effect::Effect::Record) without waiting. The host appends it to the
+//! file of its [`Section`]. The history is neither replicated nor synced, and no decision depends
+//! on it.
 //!
-//! **Invariant:** each section has a bound of its own. So no client displaces the entries of administrators, and no
-//! deletion those of settings.
+//! **Invariant:** each section has a bound of its own. So no client displaces the entries of
+//! administrators, and no deletion those of settings.
 
 pub mod search;
 #[cfg(test)]
@@ -26,7 +27,8 @@ mews_base::named_enum! {
         Change = "change",
         /// Of an object or a version.
         Deletion = "deletion",
-        /// A change of an object's tags, ACL, retention or legal hold. Backup programs make one for each object.
+        /// A change of an object's tags, ACL, retention or legal hold. Backup programs make one for
+        /// each object.
         ObjectSetting = "object-setting",
         Slow = "slow",
     }
@@ -59,15 +61,17 @@ impl Section {
         EntryKind::ALL.into_iter().flat_map(|kind| ActorKind::ALL.map(|actor| Self { kind, actor }))
     }
 
-    /// The size at which its file replaces the previous one. An entry has about 160 bytes, so 100,000 deletions of
-    /// clients remain, and 13,000 entries of each other section. The 13 sections in use take at most 80 MiB.
+    /// The size at which its file replaces the previous one. An entry has about 160 bytes, so
+    /// 100,000 deletions of clients remain, and 13,000 entries of each other section. The 13
+    /// sections in use take at most 80 MiB.
     pub fn max_file_bytes(self) -> usize {
         let is_large = (self.kind, self.actor) == (EntryKind::Deletion, ActorKind::Client);
         if is_large { 16 << 20 } else { 2 << 20 }
     }
 }
 
-/// The sender and the target of a task's request, as far as they are known. Unknown texts are empty.
+/// The sender and the target of a task's request, as far as they are known. Unknown texts are
+/// empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestFacts {
     pub actor: ActorKind,
@@ -85,12 +89,14 @@ pub struct RequestFacts {
     pub failure: Option<Box<RequestFailure>>,
 }
 
-/// Why a request has failed, for the operator. No text has a secret, a signature, a query or a control character.
+/// Why a request has failed, for the operator. No text has a secret, a signature, a query or a
+/// control character.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestFailure {
     /// The error code that the client got, such as `AccessDenied`.
     pub code: &'static str,
-    /// Groups similar failures, such as `MissingPermission`. It repeats the code if the node knows no more.
+    /// Groups similar failures, such as `MissingPermission`. It repeats the code if the node knows
+    /// no more.
     pub cause: &'static str,
     pub reason: String,
     /// May be empty. Commands are in backticks.
@@ -110,7 +116,8 @@ pub struct Action<'a> {
     pub failure: &'a str,
 }
 
-/// An encoded entry. Each field ends with a tab, so a torn line is recognised. Later releases may append fields.
+/// An encoded entry. Each field ends with a tab, so a torn line is recognised. Later releases may
+/// append fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub section: Section,
@@ -213,8 +220,8 @@ pub enum WaitCause {
     Peer(NodeId),
 }
 
-/// A task's waiting time by cause. The time between two steps counts for the event that ends it. So concurrent waits
-/// count once, and a replica that the quorum does not need is not blamed.
+/// A task's waiting time by cause. The time between two steps counts for the event that ends it. So
+/// concurrent waits count once, and a replica that the quorum does not need is not blamed.
 #[derive(Clone, Debug, Default)]
 pub struct WaitTimes(Vec<(WaitCause, Duration)>);
 

@@ -17,7 +17,8 @@ const RESULT_BYTES_MAX: usize = 512 << 10;
 pub enum Grouping {
     /// For a person who reads the history. A full result drops its oldest groups.
     Overview,
-    /// For the menu of an undo. A full result drops its smallest groups, so that days of routine deletions hide no accident.
+    /// For the menu of an undo. A full result drops its smallest groups, so that days of routine
+    /// deletions hide no accident.
     Bursts,
 }
 
@@ -68,7 +69,8 @@ pub struct Filter {
 pub struct Entry<T = String> {
     pub section: Section,
     pub at: Timestamp,
-    /// Orders the entries of one time. It only falls when files rotate, so a page may repeat entries, but skips none.
+    /// Orders the entries of one time. It only falls when files rotate, so a page may repeat
+    /// entries, but skips none.
     pub number: u64,
     pub request: T,
     pub bucket_id: Option<BucketId>,
@@ -128,7 +130,8 @@ pub struct SearchResult {
     /// The time of the oldest entry of each section that may have dropped matching entries.
     pub beginnings: BTreeMap<Section, Timestamp>,
     pub damaged_lines: u64,
-    /// With [`Grouping::Bursts`]: all expiries of current versions, as one group. They are not among the entries.
+    /// With [`Grouping::Bursts`]: all expiries of current versions, as one group. They are not
+    /// among the entries.
     pub expiries: Option<Box<Entry>>,
 }
 
@@ -158,7 +161,8 @@ pub struct Search {
     found_bytes: usize,
     /// The newest match that found no room.
     omitted: Option<Place>,
-    /// The latest number in each section. Each has its own range, so that new entries renumber no others.
+    /// The latest number in each section. Each has its own range, so that new entries renumber no
+    /// others.
     numbers: BTreeMap<Section, u64>,
     result: SearchResult,
 }
@@ -198,7 +202,8 @@ impl Search {
             || entry.operation == BUCKET_DELETION
     }
 
-    /// Takes the lines of each needed section, oldest first. `is_rotated`: the section has filled a file.
+    /// Takes the lines of each needed section, oldest first. `is_rotated`: the section has filled a
+    /// file.
     pub fn add_line(&mut self, section: Section, is_rotated: bool, line: &[u8]) {
         let line = std::str::from_utf8(line).unwrap_or_default();
         let find_range =
@@ -249,7 +254,8 @@ impl Search {
 
     /// The work of a lifecycle rule is seldom an accident, so it must displace no burst.
     fn count_expiry(&mut self, entry: &Entry<&str>, line: &str) {
-        // Only the removal of an older version or a marker has a detail, and no undo brings those back.
+        // Only the removal of an older version or a marker has a detail, and no undo brings those
+        // back.
         if !entry.detail.is_empty() {
             return;
         }

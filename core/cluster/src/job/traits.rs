@@ -1,4 +1,5 @@
-//! The one description of each job. Code that treats jobs differently reads a field here, instead of keeping a list of its own.
+//! The one description of each job. Code that treats jobs differently reads a field here, instead
+//! of keeping a list of its own.
 
 use std::{ops::Range, time::Duration};
 
@@ -11,13 +12,16 @@ use crate::view::Config;
 #[derive(Clone, Copy, Debug)]
 pub struct JobTraits {
     pub(crate) timing: JobTiming,
-    /// Adapts the delay and the interval to the configuration. Returns `None` if the configuration does not need the job.
+    /// Adapts the delay and the interval to the configuration. Returns `None` if the configuration
+    /// does not need the job.
     pub(crate) adapt_wait: fn(Duration, &Config) -> Option<Duration>,
     pub(crate) slot: Slot,
-    /// The job waits for the first sync after a start, and stops while the node recovers lost rows. Such a job deletes by
-    /// this node's copy of replicated rows, which may be outdated at these times.
+    /// The job waits for the first sync after a start, and stops while the node recovers lost rows.
+    /// Such a job deletes by this node's copy of replicated rows, which may be outdated at these
+    /// times.
     pub awaits_first_sync: bool,
-    /// The job stalls during a doubt, such as held or damaged rows. The status then shows the doubt as the cause.
+    /// The job stalls during a doubt, such as held or damaged rows. The status then shows the doubt
+    /// as the cause.
     pub waits_for_doubts: bool,
     pub position: SavedPosition,
     /// The rests of the job depend on the latency of requests.
@@ -44,15 +48,17 @@ pub(crate) struct JobTiming {
 pub(crate) enum Slot {
     /// The job runs beside all others.
     Own,
-    /// The job reads the whole disk, so two such jobs would only slow each other down. They take turns, one time slice each.
+    /// The job reads the whole disk, so two such jobs would only slow each other down. They take
+    /// turns, one time slice each.
     Shared,
 }
 
-/// Where a job saves the position at which its next time slice continues. A run that pauses at the position at which it
-/// began has stalled.
+/// Where a job saves the position at which its next time slice continues. A run that pauses at the
+/// position at which it began has stalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SavedPosition {
-    /// The job saves no position, or it may pause at the same one for a good reason, such as a long queue or a command.
+    /// The job saves no position, or it may pause at the same one for a good reason, such as a long
+    /// queue or a command.
     Unchecked,
     /// In the local rows with this prefix.
     Rows(&'static [u8]),
@@ -63,7 +69,8 @@ pub enum SavedPosition {
 }
 
 impl SavedPosition {
-    /// Whether only the last slice of a pass has its outcome. The other slices end no problem, and reset no backoff.
+    /// Whether only the last slice of a pass has its outcome. The other slices end no problem, and
+    /// reset no backoff.
     pub(crate) fn is_judged_by_pass(self) -> bool {
         match self {
             Self::RowPass | Self::OrphanSearch => true,
@@ -89,8 +96,8 @@ impl Job {
                 start_log_level: Level::Trace,
             },
             Self::Sync => JobTraits {
-                // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
-                // missed writes since its stop.
+                // Equal replicas cost a fingerprint for each partition. The first run is soon after
+                // the start, because the node has missed writes since its stop.
                 timing: build_timing(seconds(5), seconds(600), seconds(10)..seconds(300)),
                 adapt_wait: keep_wait,
                 // Layouts wait for it.
@@ -162,7 +169,8 @@ impl Job {
                 start_log_level: Level::Debug,
             },
             Self::Fetch => JobTraits {
-                // Each run handles the present queue, for some seconds at most. An empty run costs microseconds.
+                // Each run handles the present queue, for some seconds at most. An empty run costs
+                // microseconds.
                 timing: build_timing(SECOND, SECOND, SECOND..MINUTE),
                 adapt_wait: keep_wait,
                 // Layouts wait for it, and it waits for other nodes' disks more than for its own.
@@ -175,8 +183,8 @@ impl Job {
                 start_log_level: Level::Debug,
             },
             Self::Offload => JobTraits {
-                // An empty run costs two reads. While the new holders still fetch, each run asks them again, which costs them
-                // little.
+                // An empty run costs two reads. While the new holders still fetch, each run asks
+                // them again, which costs them little.
                 timing: build_timing(MINUTE, MINUTE, MINUTE..seconds(300)),
                 adapt_wait: keep_wait,
                 slot: Slot::Shared,
@@ -213,8 +221,9 @@ impl Job {
                 start_log_level: Level::Debug,
             },
             Self::Certificates => JobTraits {
-                // An empty run reads the certificates. The job has its own delays for the authority. The first run is when a node
-                // that has just started is connected to the others.
+                // An empty run reads the certificates. The job has its own delays for the
+                // authority. The first run is when a node that has just started is connected to the
+                // others.
                 timing: build_timing(seconds(5), seconds(10), seconds(5)..MINUTE),
                 adapt_wait: require_acme,
                 // It waits for its authority.
@@ -240,7 +249,8 @@ impl Job {
                 start_log_level: Level::Trace,
             },
             Self::Reshard => JobTraits {
-                // Requests wait for a slice that a failed run has left frozen. The configuration shortens the interval.
+                // Requests wait for a slice that a failed run has left frozen. The configuration
+                // shortens the interval.
                 timing: build_timing(MINUTE, MINUTE, SECOND..MINUTE),
                 adapt_wait: adapt_to_resharding,
                 // Requests wait for it.
@@ -266,8 +276,8 @@ impl Job {
                 start_log_level: Level::Trace,
             },
             Self::Keep => JobTraits {
-                // An empty run costs a read. While data is kept, every other run starts a sync. A new layout starts it at once, and so
-                // does the end of a recovery.
+                // An empty run costs a read. While data is kept, every other run starts a sync. A
+                // new layout starts it at once, and so does the end of a recovery.
                 timing: build_timing(SECOND, seconds(30), seconds(2)..MINUTE),
                 adapt_wait: keep_wait,
                 // A recovery waits for it.
@@ -280,7 +290,8 @@ impl Job {
                 start_log_level: Level::Debug,
             },
             Self::Alerts => JobTraits {
-                // Without a target, a run costs a read. A longer pause would miss the node's turn to send.
+                // Without a target, a run costs a read. A longer pause would miss the node's turn
+                // to send.
                 timing: build_timing(seconds(10), seconds(10), seconds(5)..seconds(10)),
                 adapt_wait: keep_wait,
                 // Webhooks may be slow.
@@ -293,7 +304,8 @@ impl Job {
                 start_log_level: Level::Trace,
             },
             Self::Access => JobTraits {
-                // It runs only on demand (`revocations`). Until it succeeds, each request asks other nodes for its key and bucket.
+                // It runs only on demand (`revocations`). Until it succeeds, each request asks
+                // other nodes for its key and bucket.
                 timing: build_timing(DAY, DAY, SECOND..seconds(30)),
                 adapt_wait: keep_wait,
                 // Requests wait for it.
@@ -306,7 +318,8 @@ impl Job {
                 start_log_level: Level::Debug,
             },
             Self::Quotas => JobTraits {
-                // When a quota refuses a write, the status must report that within a minute. An empty run costs a read.
+                // When a quota refuses a write, the status must report that within a minute. An
+                // empty run costs a read.
                 timing: build_timing(seconds(10), seconds(10), seconds(10)..MINUTE),
                 adapt_wait: keep_wait,
                 // It waits for other nodes, which the watch must not.
@@ -319,8 +332,8 @@ impl Job {
                 start_log_level: Level::Trace,
             },
             Self::Trash => JobTraits {
-                // It follows the free space, which is measured as often. An empty run costs some reads. A new layout, level or lifetime
-                // starts it at once.
+                // It follows the free space, which is measured as often. An empty run costs some
+                // reads. A new layout, level or lifetime starts it at once.
                 timing: build_timing(Duration::ZERO, seconds(10), seconds(10)..MINUTE),
                 adapt_wait: keep_wait,
                 // A full trash loses entries while it waits.

@@ -9,8 +9,8 @@ use super::{Contact, LinkId, Node, PeerAccess, Ticket, flow::traffic, status::fo
 use crate::trust::Keyring;
 
 impl Node {
-    /// Reports a dialled connection to `address` whose handshake is done, with this peer at the other end.
-    /// `protocol` is the version that the handshake has agreed on.
+    /// Reports a dialled connection to `address` whose handshake is done, with this peer at the
+    /// other end. `protocol` is the version that the handshake has agreed on.
     pub fn handle_link_up(
         &mut self,
         now: Now,
@@ -30,7 +30,8 @@ impl Node {
         self.reconcile(now);
     }
 
-    /// Reports a connection from a peer whose handshake is done. `address` is its source, `HOST:PORT`.
+    /// Reports a connection from a peer whose handshake is done. `address` is its source,
+    /// `HOST:PORT`.
     pub fn accept_link(&mut self, now: Now, peer: NodeId, protocol: u8, address: String) -> LinkId {
         let link = self.cluster.membership.accept_link(
             now,
@@ -56,17 +57,20 @@ impl Node {
         self.cluster.membership.record_reached_address(link, reached);
     }
 
-    /// Reports that no process listens at a dialled address. Call this before [`Node::handle_link_down`].
+    /// Reports that no process listens at a dialled address. Call this before
+    /// [`Node::handle_link_down`].
     pub fn record_refused_dial(&mut self, link: LinkId) {
         self.cluster.membership.record_refused_dial(link);
     }
 
-    /// Reports that another node than the expected one answers at a dialled address. Call this before [`Node::handle_link_down`].
+    /// Reports that another node than the expected one answers at a dialled address. Call this
+    /// before [`Node::handle_link_down`].
     pub fn record_wrong_peer(&mut self, link: LinkId, found: NodeId) {
         self.cluster.membership.record_wrong_peer(link, found);
     }
 
-    /// Reports an incoming connection that ended before the other node had proven that it belongs to the cluster.
+    /// Reports an incoming connection that ended before the other node had proven that it belongs
+    /// to the cluster.
     pub fn record_refused_link(&mut self, now: Now, address: &str, error: &WireError) {
         self.cluster.view.metrics.refused.handshakes.increment();
         self.cluster.membership.log_refused_link(now, address, error);
@@ -75,8 +79,8 @@ impl Node {
         }
     }
 
-    /// Reports that a connection from this address exceeded the limit. The host has closed either that connection
-    /// or one without a finished handshake.
+    /// Reports that a connection from this address exceeded the limit. The host has closed either
+    /// that connection or one without a finished handshake.
     pub fn record_link_overload(&self, address: &str) {
         self.cluster.view.metrics.refused.rpc.increment();
         log::debug!("refused a connection from {address}: too many connections from other nodes");
@@ -87,7 +91,8 @@ impl Node {
         self.cluster.view.metrics.refused.for_api(api).increment();
     }
 
-    /// Reports the smoothed round-trip time of a connection, as measured by pings. Call this after each change.
+    /// Reports the smoothed round-trip time of a connection, as measured by pings. Call this after
+    /// each change.
     pub fn record_rtt(&mut self, now: Now, link: LinkId, rtt: Duration) {
         self.cluster.membership.record_rtt(now.mono, link, rtt);
         self.reconcile(now);
@@ -105,7 +110,8 @@ impl Node {
         self.cluster.membership.record_local_address(address);
     }
 
-    /// Whether this node, as a relay, may join an incoming connection to the other one with the same ticket.
+    /// Whether this node, as a relay, may join an incoming connection to the other one with the
+    /// same ticket.
     pub fn admit_relay_leg(&mut self, now: Now, ticket: Ticket) -> bool {
         self.cluster.membership.admit_relay_leg(now, ticket)
     }
@@ -121,18 +127,21 @@ impl Node {
         self.reconcile(now);
     }
 
-    /// Sets the `HOST:PORT` at which this node accepts peers, as seen from this machine. Other nodes do not get it.
+    /// Sets the `HOST:PORT` at which this node accepts peers, as seen from this machine. Other
+    /// nodes do not get it.
     pub fn set_listen_address(&mut self, address: String) {
         self.cluster.membership.listen_address = Some(address);
     }
 
-    /// Reports that the attempt of a [`NodeEffect::Dial`](super::NodeEffect::Dial) has reached this node itself.
+    /// Reports that the attempt of a [`NodeEffect::Dial`](super::NodeEffect::Dial) has reached this
+    /// node itself.
     pub fn handle_self_dial(&mut self, now: Now, link: LinkId, address: String) {
         let me = self.cluster.view.node;
         self.handle_link_up(now, link, me, self.upgrade.own_level.protocol(), address);
     }
 
-    /// The limits for what is sent to `peer`, or relayed if there is none. Ask again each second while bytes move.
+    /// The limits for what is sent to `peer`, or relayed if there is none. Ask again each second
+    /// while bytes move.
     pub fn find_rate_limits(&self, now: Now, peer: Option<NodeId>) -> RateLimits {
         traffic::find_rate_limits(now, peer, &self.cluster)
     }
@@ -167,7 +176,8 @@ impl Node {
         Identity { secret: file.first_secret.0, preferred_secrets, ..keys.clone() }
     }
 
-    /// Call this after each handshake, with its [`proven_secret`](mews_wire::Connection::proven_secret).
+    /// Call this after each handshake, with its
+    /// [`proven_secret`](mews_wire::Connection::proven_secret).
     pub fn screen_peer(&mut self, now: Now, node: NodeId, proven: Option<[u8; 32]>) -> PeerAccess {
         self.trust.screen_peer(now, node, proven, &mut self.cluster)
     }

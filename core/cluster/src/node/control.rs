@@ -1,4 +1,5 @@
-//! Commands of tasks to the node's state machine. Each is a type with its answer, beside the part that executes it.
+//! Commands of tasks to the node's state machine. Each is a type with its answer, beside the part
+//! that executes it.
 
 use std::{any::Any, fmt::Debug, sync::Arc};
 
@@ -15,15 +16,16 @@ use crate::{
     view::View,
 };
 
-/// A request to the node, with the type of its answer. A task sends it with [`Cx::ask`](crate::task::Cx::ask), and a
-/// host executes it with [`Node::control`].
+/// A request to the node, with the type of its answer. A task sends it with
+/// [`Cx::ask`](crate::task::Cx::ask), and a host executes it with [`Node::control`].
 pub trait Command: Debug + Send + 'static {
     type Answer: Debug + Send + 'static;
 
     fn execute(self, node: &mut Node, now: Now) -> Self::Answer;
 }
 
-/// Asks for the newest view, only to learn the state of the lines, or whether the layouts have changed.
+/// Asks for the newest view, only to learn the state of the lines, or whether the layouts have
+/// changed.
 #[derive(Debug)]
 pub struct ReadView;
 
@@ -35,8 +37,9 @@ impl Command for ReadView {
     }
 }
 
-/// Gives a client's request the newest view, and a new origin for its calls to other nodes. From now on, the request only
-/// reads an object's data, which is immutable, and writes nothing. So no new layout has to wait for its end.
+/// Gives a client's request the newest view, and a new origin for its calls to other nodes. From
+/// now on, the request only reads an object's data, which is immutable, and writes nothing. So no
+/// new layout has to wait for its end.
 #[derive(Debug)]
 pub struct Renew(pub Origin);
 

@@ -14,11 +14,12 @@ use crate::{
 
 /// Work for the host on behalf of the node.
 pub enum NodeEffect {
-    /// Drive this task to its end, then report [`NodeEvent::Done`], also after a panic. It has no client: it never
-    /// emits effects about a request or its response.
+    /// Drive this task to its end, then report [`NodeEvent::Done`], also after a panic. It has no
+    /// client: it never emits effects about a request or its response.
     Run(Task),
-    /// Abort the task of the [`NodeEffect::Run`] with this id, as a crash would, and report [`NodeEvent::Done`] for it.
-    /// A local commit of that task is either abandoned, or applied before those of later jobs.
+    /// Abort the task of the [`NodeEffect::Run`] with this id, as a crash would, and report
+    /// [`NodeEvent::Done`] for it. A local commit of that task is either abandoned, or applied
+    /// before those of later jobs.
     Stop(EffectId),
     /// Connect to this address, and report [`Node::handle_link_up`](super::Node::handle_link_up) or
     /// [`Node::handle_link_down`](super::Node::handle_link_down).
@@ -47,7 +48,8 @@ pub enum NodeEffect {
     },
     /// Replace a state file durably → [`NodeEvent::Saved`]. Saves of one file happen in order.
     Save { file: StateFile, bytes: Vec<u8> },
-    /// Replace the [`BanMark`](crate::trust::BanMark) of each data directory durably → [`NodeEvent::Saved`].
+    /// Replace the [`BanMark`](crate::trust::BanMark) of each data directory durably →
+    /// [`NodeEvent::Saved`].
     SaveBanMark { bytes: Bytes },
 }
 

@@ -1,5 +1,6 @@
-//! The node: the long-lived state machine of a process. It decides which requests may begin and when background jobs
-//! run, and gives both their randomness. It waits for nothing and moves no data; the [`Task`]s that it starts do.
+//! The node: the long-lived state machine of a process. It decides which requests may begin and
+//! when background jobs run, and gives both their randomness. It waits for nothing and moves no
+//! data; the [`Task`]s that it starts do.
 
 mod connections;
 pub mod control;
@@ -69,12 +70,14 @@ pub use trust::{PeerAccess, TrustCommand, TrustReport};
 
 pub use mews_base::api::Api;
 
-/// The maximum number of connections to the Admin API. Tokens and the console's access keys share them.
+/// The maximum number of connections to the Admin API. Tokens and the console's access keys share
+/// them.
 pub const ADMIN_CONNECTIONS_MAX: usize = 64;
 
 /// The node's state machine. It never ends. The page of `mews-core` shows its run loop.
 ///
-/// It only connects its parts. Each owns its state, and gets the other parts that it needs as arguments.
+/// It only connects its parts. Each owns its state, and gets the other parts that it needs as
+/// arguments.
 pub struct Node {
     cluster: ClusterState,
     trust: Trust,
@@ -164,8 +167,9 @@ impl Node {
 
     /// Whether to accept requests to the S3 API and to websites. Once true, it stays true.
     ///
-    /// Until a node is connected to the others, it could only answer with 503. Meanwhile, the operating system holds the
-    /// clients' connections. So they wait a moment, but no request fails.
+    /// Until a node is connected to the others, it could only answer with 503. Meanwhile, the
+    /// operating system holds the clients' connections. So they wait a moment, but no request
+    /// fails.
     pub fn is_ready(&self, now: Now) -> bool {
         self.cluster.is_ready(now)
     }
@@ -212,13 +216,15 @@ impl Node {
         self.cluster.lineage()
     }
 
-    /// The layout's replication factor, if it differs from the configured one. The layout's is in effect.
+    /// The layout's replication factor, if it differs from the configured one. The layout's is in
+    /// effect.
     pub fn find_replication_mismatch(&self) -> Option<u16> {
         let replication = self.lineage().current()?.parameters.replication;
         (replication != self.view().config.replication_factor).then_some(replication)
     }
 
-    /// Applies an operator's change to the layouts. The change takes effect, and is sent to others, once it is saved.
+    /// Applies an operator's change to the layouts. The change takes effect, and is sent to others,
+    /// once it is saved.
     ///
     /// # Errors
     /// Errors of `change`; nothing is changed then.
@@ -256,8 +262,8 @@ impl Node {
 
     /// Begins a client's request. Drive the task to its end, then call [`Node::end_request`].
     ///
-    /// Requests to the Admin API are not refused under load, when they may be needed most. Nor are they refused without
-    /// a layout, because they create the first one.
+    /// Requests to the Admin API are not refused under load, when they may be needed most. Nor are
+    /// they refused without a layout, because they create the first one.
     pub fn admit(&mut self, api: Api, now: Now, head: RequestHead) -> Task {
         self.cluster.membership.progress.has_writes = true;
         self.flow.begin_request(now, &mut self.cluster);
@@ -277,7 +283,8 @@ impl Node {
         self.cluster.begin_task(task.with_request_id(is_administrative), false)
     }
 
-    /// Reports the end of a request. Call this once for each [`Node::admit`], with its [`Task::origin`].
+    /// Reports the end of a request. Call this once for each [`Node::admit`], with its
+    /// [`Task::origin`].
     pub fn end_request(&mut self, now: Now, origin: Origin) {
         self.flow.end_request(now, origin);
         self.end_task(now, origin);
@@ -296,8 +303,9 @@ impl Node {
         }
     }
 
-    /// Reports how many requests in flight are downloads. The host limits these itself, so they do not count towards
-    /// [`REQUESTS_MAX`]: paused ones would lock out the requests that could replace them.
+    /// Reports how many requests in flight are downloads. The host limits these itself, so they do
+    /// not count towards [`REQUESTS_MAX`]: paused ones would lock out the requests that could
+    /// replace them.
     pub fn record_downloads(&mut self, count: usize) {
         self.flow.record_downloads(count);
     }
@@ -307,7 +315,8 @@ impl Node {
         self.flow.requests()
     }
 
-    /// Notifies the node that time has passed. Spurious calls are harmless. Then drain [`Node::poll_effect`].
+    /// Notifies the node that time has passed. Spurious calls are harmless. Then drain
+    /// [`Node::poll_effect`].
     pub fn handle_timeout(&mut self, now: Now) {
         self.end_hearing_if_due(now);
         if self.cluster.membership.is_round_due(now) {
@@ -334,7 +343,8 @@ impl Node {
         }
     }
 
-    /// Records the proof that removed nodes have handed over everything, so that nobody misses them later.
+    /// Records the proof that removed nodes have handed over everything, so that nobody misses them
+    /// later.
     fn record_drained_nodes(&mut self, status: &Status) {
         let lineage = &status.lineage;
         let is_due = |node: &&NodeStatus| {

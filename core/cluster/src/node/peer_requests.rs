@@ -21,10 +21,11 @@ use crate::{
 pub enum PeerResponse {
     /// Send this answer.
     Reply(Message),
-    /// Drive this task to its end, without a client. Then answer with the contents of the slot ([`PeerError::Busy`] if
-    /// it is empty after a panic), and call [`Node::end_peer_request`].
+    /// Drive this task to its end, without a client. Then answer with the contents of the slot
+    /// ([`PeerError::Busy`] if it is empty after a panic), and call [`Node::end_peer_request`].
     Run(Task, rpc::ReplySlot),
-    /// Send nothing. The request has ended the wait for a ban that locks its sender out, and the connection is closed.
+    /// Send nothing. The request has ended the wait for a ban that locks its sender out, and the
+    /// connection is closed.
     LockedOut,
 }
 
@@ -49,8 +50,8 @@ impl Node {
                 PeerResponse::Reply(reply)
             };
         }
-        // A peer that is not admitted yet retries after this error. After `Unreachable`, it would wait for a new
-        // connection.
+        // A peer that is not admitted yet retries after this error. After `Unreachable`, it would
+        // wait for a new connection.
         if !self.cluster.membership.is_up(peer) || !self.flow.try_begin_peer_request() {
             return PeerResponse::Reply(rpc::encode_error(PeerError::Busy));
         }
@@ -61,12 +62,13 @@ impl Node {
             message,
             self.cluster.seed.child(),
         );
-        // Counted like own tasks. So requests accepted with an older layout end before this node claims to have left
-        // that layout.
+        // Counted like own tasks. So requests accepted with an older layout end before this node
+        // claims to have left that layout.
         PeerResponse::Run(self.cluster.begin_task(task, false), slot)
     }
 
-    /// Reports the end of a task of [`PeerResponse::Run`]. Call this once for each, with its [`Task::origin`].
+    /// Reports the end of a task of [`PeerResponse::Run`]. Call this once for each, with its
+    /// [`Task::origin`].
     pub fn end_peer_request(&mut self, now: Now, origin: Origin) {
         self.flow.end_peer_request();
         self.end_task(now, origin);

@@ -1,4 +1,5 @@
-//! The host's reports about requests, disks and certificates. The node passes each to the parts that it concerns.
+//! The host's reports about requests, disks and certificates. The node passes each to the parts
+//! that it concerns.
 
 use core::net::IpAddr;
 use std::time::Duration;
@@ -21,14 +22,14 @@ impl Node {
         }
     }
 
-    /// Reports a write that has not reached `peer`. That node now lacks something, and learns of it when it is
-    /// connected again.
+    /// Reports a write that has not reached `peer`. That node now lacks something, and learns of it
+    /// when it is connected again.
     pub fn record_missed_write(&mut self, peer: NodeId, bytes: usize) {
         self.cluster.membership.record_missed_write(peer, bytes);
     }
 
-    /// Reports a block or a [replicated](mews_store::Batch::is_replicated) batch that this node has refused or failed
-    /// to store. A quorum of the other replicas may have it.
+    /// Reports a block or a [replicated](mews_store::Batch::is_replicated) batch that this node has
+    /// refused or failed to store. A quorum of the other replicas may have it.
     pub fn record_failed_store(&mut self) {
         let sets = self.cluster.view.ring.write_sets(Position(0));
         // The only replica refuses every conditional write that fails.
@@ -37,25 +38,29 @@ impl Node {
         }
     }
 
-    /// Reports that a commit is sent to a node, which may be this one. Not for jobs, whose commits yield to others.
+    /// Reports that a commit is sent to a node, which may be this one. Not for jobs, whose commits
+    /// yield to others.
     pub fn record_commit_start(&mut self, now: Now, at: NodeId) {
         self.flow.commits.record_start(now, at, &self.cluster.view);
     }
 
     /// Reports the end of such a commit, also if its task no longer waits for it.
     pub fn record_commit_end(&mut self, now: Now, at: NodeId, has_failed: bool) {
-        // A node that is down is late anyway, and these failures say nothing about it after its return.
+        // A node that is down is late anyway, and these failures say nothing about it after its
+        // return.
         let is_down = self.cluster.view.peers.get(&at).is_some_and(|peer| !peer.up);
         self.flow.commits.record_end(now, at, has_failed && !is_down);
     }
 
-    /// Records a request's waits and failure: see [`Effect::Waited`](crate::effect::Effect::Waited).
+    /// Records a request's waits and failure: see
+    /// [`Effect::Waited`](crate::effect::Effect::Waited).
     pub fn record_waits(&mut self, now: Now, waits: &Waits) {
         self.flow.pacer.record_waits(now.mono, waits);
         self.health.record_waits(now, waits, &mut self.cluster.membership.info);
     }
 
-    /// Adds a request to the trace: see [`Task::take_trace_entry`](crate::task::Task::take_trace_entry).
+    /// Adds a request to the trace: see
+    /// [`Task::take_trace_entry`](crate::task::Task::take_trace_entry).
     pub fn record_request(&mut self, entry: TraceEntry) {
         self.trace.record_request(entry);
     }
@@ -74,7 +79,8 @@ impl Node {
         health.record_disks(now, report, cluster, &mut jobs.schedule);
     }
 
-    /// Reports the findings as problems. Returns whether to restart for a salvage now. Call this every few seconds.
+    /// Reports the findings as problems. Returns whether to restart for a salvage now. Call this
+    /// every few seconds.
     pub fn record_database(&mut self, now: Now, report: &DatabaseReport) -> bool {
         self.health.record_database(now, report, &mut self.cluster);
         if !report.is_damaged {
@@ -84,13 +90,15 @@ impl Node {
         self.health.decide_salvage(&status, report, &mut self.cluster)
     }
 
-    /// Tells the peers why this node is about to stop. Returns how long it should keep running for that.
+    /// Tells the peers why this node is about to stop. Returns how long it should keep running for
+    /// that.
     pub fn announce_database_failure(&mut self, now: Now, reason: String) -> Duration {
         let Self { cluster, health, jobs, .. } = self;
         health.disks.announce_database_failure(now, reason, cluster, &mut jobs.schedule)
     }
 
-    /// Asks for the certificate of a name, for a client that waits in its TLS handshake. False if none will come.
+    /// Asks for the certificate of a name, for a client that waits in its TLS handshake. False if
+    /// none will come.
     pub fn request_certificate(&mut self, now: Now, name: &str) -> bool {
         self.view().config.acme.is_some()
             && self.health.certificates.request(now, name, &mut self.jobs.schedule)

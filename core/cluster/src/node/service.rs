@@ -1,5 +1,5 @@
-//! The interface to the services above the node. They decide how to answer clients and peers; the node decides when a
-//! task begins, and with which view.
+//! The interface to the services above the node. They decide how to answer clients and peers; the
+//! node decides when a task begins, and with which view.
 
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ pub trait Service: Send + Sync {
         refusal: Option<RefusalReason>,
     ) -> Task;
 
-    /// Answers another node's request. The task performs effects of the own node only, and has no client.
+    /// Answers another node's request. The task performs effects of the own node only, and has no
+    /// client.
     fn create_peer_task(
         &self,
         view: Arc<View>,
@@ -38,7 +39,8 @@ pub trait Service: Send + Sync {
         seed: Seed,
     ) -> (Task, rpc::ReplySlot);
 
-    /// The job as a task, and the slot for its result. A task that leaves the slot empty has panicked.
+    /// The job as a task, and the slot for its result. A task that leaves the slot empty has
+    /// panicked.
     fn create_job_task(&self, job: Job, view: Arc<View>, seed: Seed) -> (Task, job::ResultSlot);
 }
 

@@ -21,7 +21,8 @@ pub struct Setup {
     pub id: NodeId,
     /// The number of this start of the process.
     pub boot: u64,
-    /// The level of this node: [`Level::CURRENT`], except where a test imitates the previous release.
+    /// The level of this node: [`Level::CURRENT`], except where a test imitates the previous
+    /// release.
     pub level: Level,
     pub config: Config,
     /// The configured secret of the cluster, which a ban replaces.
@@ -32,8 +33,8 @@ pub struct Setup {
     pub hostname: String,
     /// The port for connections from peers, if any.
     pub listen_port: Option<u16>,
-    /// The `HOST:PORT` at which peers reach this node, if the operator has set one. Otherwise they try the address that
-    /// they see.
+    /// The `HOST:PORT` at which peers reach this node, if the operator has set one. Otherwise they
+    /// try the address that they see.
     pub public_address: Option<String>,
     /// The space of all data directories together.
     pub disk: Option<Space>,
@@ -84,8 +85,8 @@ pub struct SavedState {
     pub keyring: Option<Vec<u8>>,
     /// Each [`BanMark`](crate::trust::BanMark) in the database and the data directories.
     pub ban_marks: Vec<Vec<u8>>,
-    /// The layout version for which the database is complete: the result of [`mews_store::read::read_synced_layout`]; 1 in a
-    /// cluster that was just founded.
+    /// The layout version for which the database is complete: the result of
+    /// [`mews_store::read::read_synced_layout`]; 1 in a cluster that was just founded.
     pub synced_version: u64,
     /// The database has lost rows: the result of [`mews_store::read::has_lost_rows`].
     pub has_lost_rows: bool,
@@ -103,7 +104,8 @@ pub struct Contact {
 }
 
 impl Contact {
-    /// The `HOST:PORT` for what an operator has typed, with this port if the text has none. `None` if no node can have it.
+    /// The `HOST:PORT` for what an operator has typed, with this port if the text has none. `None`
+    /// if no node can have it.
     pub fn complete_address(text: &str, port: u16) -> Option<String> {
         let address = match text.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(ip) => SocketAddr::new(ip, port).to_string(),

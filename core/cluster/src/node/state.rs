@@ -25,21 +25,23 @@ use crate::{
     view::{Peer, Replicas, SlowRates, View},
 };
 
-/// A round-trip time must change by this fraction, and by [`RTT_CHANGE_MIN`], before replicas are reordered.
+/// A round-trip time must change by this fraction, and by [`RTT_CHANGE_MIN`], before replicas are
+/// reordered.
 const RTT_CHANGE_DIVISOR: u32 = 4;
 
 /// See [`RTT_CHANGE_DIVISOR`].
 const RTT_CHANGE_MIN: Duration = Duration::from_millis(1);
 
-/// The clock of a peer must jump or drift by this much before the view changes. It only decides much longer delays.
+/// The clock of a peer must jump or drift by this much before the view changes. It only decides
+/// much longer delays.
 pub(super) const CLOCK_CHANGE_MIN: Duration = Duration::from_mins(1);
 
-/// After this time, a node serves in any case, and reports errors to clients itself. Clients usually wait a minute for
-/// an answer.
+/// After this time, a node serves in any case, and reports errors to clients itself. Clients
+/// usually wait a minute for an answer.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The members, the layouts, and the view made from them. The other parts of the node decide by these, and add their
-/// findings to the gossip and to the view.
+/// The members, the layouts, and the view made from them. The other parts of the node decide by
+/// these, and add their findings to the gossip and to the view.
 pub(super) struct ClusterState {
     pub(super) membership: Membership,
     pub(super) layouts: Layouts,
@@ -95,7 +97,8 @@ impl ClusterState {
         self.membership.change_keyring(now, &mut self.effects, change)
     }
 
-    /// Puts a new mark into the view, from where it reaches the database. Returns whether there was one.
+    /// Puts a new mark into the view, from where it reaches the database. Returns whether there was
+    /// one.
     pub(super) fn publish_ban_mark(&mut self) -> bool {
         let is_new = self.view.ban_mark != self.membership.keyring.mark.encoded;
         if is_new {
@@ -116,7 +119,8 @@ impl ClusterState {
         Parameters { replication, ..Parameters::default() }
     }
 
-    /// Counts a new task under the present layouts, and gives it its origin and this node's metrics.
+    /// Counts a new task under the present layouts, and gives it its origin and this node's
+    /// metrics.
     pub(super) fn begin_task(&mut self, task: Task, is_background: bool) -> Task {
         let origin = self.layouts.begin_task(is_background);
         task.with_origin(origin).with_metrics(self.view.node, Arc::clone(&self.view.metrics))
@@ -161,8 +165,8 @@ impl ClusterState {
         (self.view.recovering, self.view.complete_version) != ours
     }
 
-    /// Whether the database lacks rows, or may lack some. A node that has just started cannot know that before a peer
-    /// tells it.
+    /// Whether the database lacks rows, or may lack some. A node that has just started cannot know
+    /// that before a peer tells it.
     fn is_recovering(&self, now: Now) -> bool {
         let members = &self.layouts.summary().members;
         let others = members.iter().any(|member| *member != self.view.node);
@@ -242,8 +246,9 @@ impl ClusterState {
         self.view = Arc::new(view);
     }
 
-    /// All nodes with a role must be connected, because after a rolling restart of one node, the next one may stop. A
-    /// node that is unreachable at all its addresses is not waited for if there are quorums without it.
+    /// All nodes with a role must be connected, because after a rolling restart of one node, the
+    /// next one may stop. A node that is unreachable at all its addresses is not waited for if
+    /// there are quorums without it.
     pub(super) fn is_ready(&self, now: Now) -> bool {
         // Also a node without a role, which could only answer with 503.
         if self.membership.is_hearing() {

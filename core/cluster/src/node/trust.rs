@@ -1,4 +1,5 @@
-//! Decides who may connect, answers joins, and executes the operator's commands about [trust](crate::trust).
+//! Decides who may connect, answers joins, and executes the operator's commands about
+//! [trust](crate::trust).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +31,8 @@ use crate::{
     view::EncryptionKey,
 };
 
-/// Each handshake compares all of them. Closed ones stay until their place is needed, to explain refusals.
+/// Each handshake compares all of them. Closed ones stay until their place is needed, to explain
+/// refusals.
 const INVITATIONS_MAX: usize = 32;
 
 /// Connections of joining nodes. One more closes the oldest.
@@ -99,7 +101,8 @@ struct Guest {
     deadline: Instant,
 }
 
-/// The configured keys and address, and the connections of joining nodes. The keyring is in the membership.
+/// The configured keys and address, and the connections of joining nodes. The keyring is in the
+/// membership.
 #[derive(Default)]
 pub(super) struct Trust {
     configured_keys: Vec<EncryptionKey>,
@@ -273,7 +276,8 @@ impl Trust {
         let name = inherited.map_or_else(|| check_node_name(&name).map(|()| name), Ok)?;
         check_name_is_free(cluster, invitation, node, &name)?;
         if cluster.lineage().role(node).is_some() && !cluster.membership.is_locked_out(node) {
-            // Containers may share the variable with the token of a further node, whose place this is.
+            // Containers may share the variable with the token of a further node, whose place this
+            // is.
             return Ok(());
         }
         if cluster.lineage().is_level_outdated() {

@@ -1,4 +1,5 @@
-//! The options of the store, which all nodes should have alike: what a node tells of them, and their differences.
+//! The options of the store, which all nodes should have alike: what a node tells of them, and
+//! their differences.
 
 mod table;
 
@@ -27,7 +28,8 @@ pub fn list_compared() -> impl Iterator<Item = (&'static str, Sharing, ReadValue
     })
 }
 
-/// A node's values of those options, by name. Defaults are left out, and a later release may have further names.
+/// A node's values of those options, by name. Defaults are left out, and a later release may have
+/// further names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct StoreOptions(pub BTreeMap<String, String>);
@@ -78,7 +80,8 @@ pub fn clean_text(text: &str) -> String {
 pub type Differences = BTreeMap<String, BTreeMap<NodeId, Option<String>>>;
 
 impl Status {
-    /// The options in which connected nodes differ, unless the operator has accepted the value of each node.
+    /// The options in which connected nodes differ, unless the operator has accepted the value of
+    /// each node.
     pub fn find_differences(&self) -> Differences {
         let nodes = self.nodes.iter().filter(|node| node.up && !self.is_locked_out(node.id));
         let told: Vec<_> =

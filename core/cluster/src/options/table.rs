@@ -1,4 +1,5 @@
-//! The table of all options, flags and variables of a daemon. A test in `mews-daemon` keeps it complete.
+//! The table of all options, flags and variables of a daemon. A test in `mews-daemon` keeps it
+//! complete.
 
 use mews_base::span;
 
@@ -15,7 +16,8 @@ pub enum Scope {
     Store(Sharing),
 }
 
-/// The value of an option as other nodes learn it, which is never a secret. `None` if it is not set.
+/// The value of an option as other nodes learn it, which is never a secret. `None` if it is not
+/// set.
 pub type ReadValue = fn(&Config) -> Option<String>;
 
 /// How the nodes come to agree on an option of the store.

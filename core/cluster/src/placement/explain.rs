@@ -91,8 +91,8 @@ impl LayoutPlan {
         self.nodes.iter().map(|node| node.gained).sum()
     }
 
-    /// Bytes to fetch over the network if objects of `stored` bytes are stored, each counted once. Partitions fill
-    /// evenly, because keys are hashed.
+    /// Bytes to fetch over the network if objects of `stored` bytes are stored, each counted once.
+    /// Partitions fill evenly, because keys are hashed.
     pub fn bytes_moved(&self, stored: u64) -> u64 {
         self.bytes_in_copies(stored, self.copies_moved())
     }
@@ -109,7 +109,8 @@ impl LayoutPlan {
 }
 
 impl std::fmt::Display for LayoutPlan {
-    /// The plan for people, in several lines: capacity, movement, failures survived, and a line for each node.
+    /// The plan for people, in several lines: capacity, movement, failures survived, and a line for
+    /// each node.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let copies = self.partitions * u64::from(self.replication);
         let copy = if self.replication == 1 { "replica" } else { "replicas" };
@@ -246,7 +247,8 @@ pub fn compare_layouts(old: Option<&Layout>, new: &Layout) -> LayoutPlan {
 fn compute_fault_tolerance(layout: &Layout) -> FaultTolerance {
     let copies = usize::from(layout.parameters.replication);
     let quorums = Consistency::Consistent.quorums(copies, copies);
-    // The number of copies in each zone, largest first. For each partition, these are the worst zone failures.
+    // The number of copies in each zone, largest first. For each partition, these are the worst
+    // zone failures.
     let spreads: BTreeSet<Vec<usize>> = (0..layout.partitions())
         .map(|partition| {
             let mut zones: BTreeMap<&str, usize> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! A version of the cluster's layout: its nodes, their roles, and the assignment of partitions to them.
+//! A version of the cluster's layout: its nodes, their roles, and the assignment of partitions to
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +12,8 @@ pub struct Role {
     /// Groups nodes that are likely to fail together: a home, a rack, a datacenter.
     #[serde(rename = "z")]
     pub zone: String,
-    /// The storage that the node offers, in bytes; `None` for a gateway, which serves requests but stores no sharded
-    /// data.
+    /// The storage that the node offers, in bytes; `None` for a gateway, which serves requests but
+    /// stores no sharded data.
     #[serde(rename = "c")]
     pub capacity: Option<u64>,
     /// Free text.
@@ -51,8 +52,8 @@ pub struct Parameters {
     pub replication: u16,
     #[serde(rename = "z")]
     pub redundancy: Redundancy,
-    /// The base-2 logarithm of the number of partitions: 8 to 12, so 256 to 4096 partitions. Fixed for the cluster's
-    /// life.
+    /// The base-2 logarithm of the number of partitions: 8 to 12, so 256 to 4096 partitions. Fixed
+    /// for the cluster's life.
     #[serde(rename = "b")]
     pub bits: u8,
     /// The zone that holds a write quorum of every partition, and so works alone.
@@ -83,8 +84,8 @@ pub const NAME_MAX: usize = 128;
 /// The maximum number of tags of a node.
 pub const TAGS_MAX: usize = 16;
 
-/// The maximum number of nodes in a layout. Indices of nodes have 16 bits, and the solver's tables grow with the square
-/// of this.
+/// The maximum number of nodes in a layout. Indices of nodes have 16 bits, and the solver's tables
+/// grow with the square of this.
 pub const NODES_MAX: usize = 1024;
 
 /// The maximum replication factor: a greater one is a mistake.
@@ -231,7 +232,8 @@ pub struct Layout {
     /// All nodes with a role, including gateways.
     #[serde(rename = "n")]
     pub roles: BTreeMap<NodeId, Role>,
-    /// All nodes that hold partitions, in order of id. [`Layout::assignment`] refers to them by index.
+    /// All nodes that hold partitions, in order of id. [`Layout::assignment`] refers to them by
+    /// index.
     #[serde(rename = "s")]
     pub storage: Vec<NodeId>,
     /// For each partition, as many indices into [`Layout::storage`] as there are copies.

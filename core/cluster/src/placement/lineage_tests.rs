@@ -336,8 +336,8 @@ fn merge_picks_one_of_two_layouts_and_reports_the_conflict() {
     assert_eq!(a.conflicts().count(), 0);
 }
 
-/// Nodes hand over their rows carefully until they have settled with a layout as new as the last split. Here, both
-/// sides of the split have settled with their own version.
+/// Nodes hand over their rows carefully until they have settled with a layout as new as the last
+/// split. Here, both sides of the split have settled with their own version.
 #[test]
 fn merging_two_recovered_sides_forces_the_next_version() {
     let mut common = grow_to_three_nodes();
@@ -359,7 +359,8 @@ fn merging_two_recovered_sides_forces_the_next_version() {
     }
 }
 
-/// Otherwise, a node that leaves with the next version keeps deleted rows until the operator decides about them.
+/// Otherwise, a node that leaves with the next version keeps deleted rows until the operator
+/// decides about them.
 #[test]
 fn conflict_forces_a_version_only_if_a_side_continued_alone() {
     let common = grow_to_three_nodes();

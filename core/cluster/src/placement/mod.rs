@@ -1,8 +1,8 @@
 //! Placement of data: roles, layouts, and the assignment of partitions to nodes.
 //!
-//! A [`layout::Layout`] is immutable and has a version. [`lineage::Lineage`] records the versions in force, the staged
-//! changes, and each node's progress. [`solve::compute_layout`] computes a layout, and [`explain::compare_layouts`] describes its
-//! consequences.
+//! A [`layout::Layout`] is immutable and has a version. [`lineage::Lineage`] records the versions
+//! in force, the staged changes, and each node's progress. [`solve::compute_layout`] computes a
+//! layout, and [`explain::compare_layouts`] describes its consequences.
 
 pub mod explain;
 pub mod layout;

@@ -1,13 +1,15 @@
 //! Computes the best assignment of partitions to nodes.
 //!
-//! Objectives, in order: the most usable capacity, then the least movement from the previous layout, then balance:
-//! nodes are filled equally, which minimises the sum of load²/capacity. The first two are those of Garage (Auvolat,
-//! Bouzidi: "An algorithm for geo-distributed and redundant storage in Garage", arXiv 2302.13798). All arithmetic is in
-//! integers, and nodes and partitions are visited in order. So the same input gives the same layout on every machine.
+//! Objectives, in order: the most usable capacity, then the least movement from the previous
+//! layout, then balance: nodes are filled equally, which minimises the sum of load²/capacity. The
+//! first two are those of Garage (Auvolat, Bouzidi: "An algorithm for geo-distributed and redundant
+//! storage in Garage", arXiv 2302.13798). All arithmetic is in integers, and nodes and partitions
+//! are visited in order. So the same input gives the same layout on every machine.
 //!
-//! *Capacity.* A partition size s is possible if the nodes' quotas ⌊capacity/s⌋ admit an assignment. All partitions are
-//! alike, so the paper's network has a minimum cut that treats them alike, and max-flow reduces to two sums; see
-//! `AssignmentProblem::is_feasible`. Bisection finds the greatest s.
+//! *Capacity.* A partition size s is possible if the nodes' quotas ⌊capacity/s⌋ admit an
+//! assignment. All partitions are alike, so the paper's network has a minimum cut that treats them
+//! alike, and max-flow reduces to two sums; see `AssignmentProblem::is_feasible`. Bisection finds
+//! the greatest s.
 //!
 //! For *movement and balance*, see `assign`.
 
@@ -60,7 +62,8 @@ pub enum SolveError {
     Invalid(LayoutError),
 }
 
-/// The best layout for these roles and parameters, with the number `version`, given the `previous` one.
+/// The best layout for these roles and parameters, with the number `version`, given the `previous`
+/// one.
 pub fn compute_layout(
     previous: Option<&Layout>,
     version: u64,
@@ -148,7 +151,8 @@ impl AssignmentProblem {
         Ok(assign::assign_partitions(self, &self.quotas(size)))
     }
 
-    /// Whether `node` may join a partition on these nodes, so that the partition can still get its other nodes.
+    /// Whether `node` may join a partition on these nodes, so that the partition can still get its
+    /// other nodes.
     fn can_add(&self, nodes: &[usize], node: usize) -> bool {
         nodes.len() < self.replication
             && !nodes.contains(&node)
@@ -161,7 +165,8 @@ impl AssignmentProblem {
         distinct && nodes.len() <= self.replication && self.can_span_zones(nodes.iter())
     }
 
-    /// Whether the zones of these nodes, and those of the missing copies, can satisfy the redundancy.
+    /// Whether the zones of these nodes, and those of the missing copies, can satisfy the
+    /// redundancy.
     fn can_span_zones<'n>(&self, nodes: impl Iterator<Item = &'n usize> + Clone) -> bool {
         let mut zones = 0;
         let mut count = 0;
@@ -182,9 +187,9 @@ impl AssignmentProblem {
 
     /// Whether all partitions find `replication` nodes in `redundancy` zones within these quotas.
     ///
-    /// Each partition sends `redundancy` units through different zones, and the rest through any zone. A zone takes at
-    /// most one unit of the first kind from each partition, and in total no more than its nodes' quotas. By max-flow
-    /// min-cut, these conditions suffice.
+    /// Each partition sends `redundancy` units through different zones, and the rest through any
+    /// zone. A zone takes at most one unit of the first kind from each partition, and in total no
+    /// more than its nodes' quotas. By max-flow min-cut, these conditions suffice.
     fn is_feasible(&self, quotas: &[usize]) -> bool {
         let mut room = vec![0; self.zones];
         for (node, quota) in quotas.iter().enumerate() {

@@ -11,15 +11,15 @@ use serde::{Deserialize, Serialize};
 
 use super::layout::{NODES_MAX, Parameters, Role};
 
-/// The maximum number of nodes with staged changes in a message. A single node stages no more than a layout may have,
-/// but several nodes may have staged changes at once.
+/// The maximum number of nodes with staged changes in a message. A single node stages no more than
+/// a layout may have, but several nodes may have staged changes at once.
 const STAGED_MAX: usize = 4 * NODES_MAX;
 
 /// The latest stamp to accept. After it, there would be no later stamp for the next change.
 const STAMP_MAX: Stamp = Stamp(u64::MAX >> 1);
 
-/// Changes for the next layout. A CRDT: a register for each node, and one for the parameters. The later of two writes
-/// to a register wins.
+/// Changes for the next layout. A CRDT: a register for each node, and one for the parameters. The
+/// later of two writes to a register wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staged {
     /// Everything staged up to this stamp was applied or reverted.
@@ -121,7 +121,8 @@ impl Staged {
         self.parameters = self.parameters.take().filter(|parameters| parameters.at > cleared);
     }
 
-    /// A stamp later than all others in here. So commands at one node keep their order, whatever its clock does.
+    /// A stamp later than all others in here. So commands at one node keep their order, whatever
+    /// its clock does.
     fn next_stamp(&self, now: Timestamp) -> Stamp {
         let roles = self.roles.values().map(|role| role.at);
         let parameters = self.parameters.as_ref().map(|parameters| parameters.at);

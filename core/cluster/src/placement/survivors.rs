@@ -26,7 +26,8 @@ impl Survivors {
             let nodes = lineage.replicas(layout, partition);
             let left = nodes.iter().filter(|node| !lost.contains(node) && complete(**node)).count();
             copies[left] += 1;
-            // A write quorum overlaps any set of this many replicas, so one of them has each acknowledged write.
+            // A write quorum overlaps any set of this many replicas, so one of them has each
+            // acknowledged write.
             let before = layout.replicas(partition).len();
             stale += usize::from(left > 0 && left < before.div_ceil(2));
         }

@@ -14,7 +14,8 @@ pub enum Step {
     Sync,
     /// The node reads by this layout, and no operation in flight there reads by an older one.
     Read,
-    /// The node has no rows left that only older layouts assign to it. The layout change does not wait for this.
+    /// The node has no rows left that only older layouts assign to it. The layout change does not
+    /// wait for this.
     Offload,
 }
 
@@ -22,8 +23,8 @@ impl Step {
     const ALL: [Self; 4] = [Self::Ack, Self::Sync, Self::Read, Self::Offload];
 }
 
-/// For each node and step, the newest version for which the node has done it. Versions only increase, so a merge takes
-/// the greater one.
+/// For each node and step, the newest version for which the node has done it. Versions only
+/// increase, so a merge takes the greater one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trackers {
     #[serde(rename = "a")]
@@ -83,7 +84,8 @@ impl Trackers {
         }
     }
 
-    /// These trackers, capped below `version`: the claims from there on were made for other layouts.
+    /// These trackers, capped below `version`: the claims from there on were made for other
+    /// layouts.
     pub(super) fn capped_below(&self, version: u64) -> Self {
         let mut capped = self.clone();
         for step in Step::ALL {

@@ -1,8 +1,8 @@
 //! The table of all kinds of problems. A released name never changes.
 //!
-//! Each row begins with its [`Severity`], [`AlertDelay`], [`Cause`] and [`DataState`]. In its texts, `{node}` stands for the
-//! node of the problem, and `{name}` for the name of its subject. They use only the words of the visible commands; a test
-//! checks that.
+//! Each row begins with its [`Severity`], [`AlertDelay`], [`Cause`] and [`DataState`]. In its
+//! texts, `{node}` stands for the node of the problem, and `{name}` for the name of its subject.
+//! They use only the words of the visible commands; a test checks that.
 
 use super::kind::{
     AlertDelay, Cause, Code, DataState, Question, Severity,

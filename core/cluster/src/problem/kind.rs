@@ -57,7 +57,8 @@ pub enum Cause {
     Own,
     /// None. Running nodes exchange no data, which explains why they seem to be absent.
     Separation,
-    /// The absence of any node, because its remedy needs all nodes. It still causes an alert of its own.
+    /// The absence of any node, because its remedy needs all nodes. It still causes an alert of its
+    /// own.
     Absence,
     /// The outage of any node or disk. Then it causes no alert of its own.
     Outage,
@@ -84,10 +85,12 @@ pub enum Way {
     Wait(&'static str),
     /// The operator acts outside Mews.
     Outside(&'static str),
-    /// The same, by a step that stops the node. The status offers it only if no other node is needed first.
+    /// The same, by a step that stops the node. The status offers it only if no other node is
+    /// needed first.
     Restart(&'static str),
-    /// Only the node itself knows the step, and gives it with [`Problem::with_step`](super::Problem::with_step). This text
-    /// describes all its steps for the manual.
+    /// Only the node itself knows the step, and gives it with
+    /// [`Problem::with_step`](super::Problem::with_step). This text describes all its steps for the
+    /// manual.
     ByFinder(&'static str),
     /// `mews fix` asks a question. The state of the cluster may call for another step.
     Ask(Question, &'static str),
@@ -112,7 +115,8 @@ pub enum Question {
     MachineOrWait,
     Copies,
     Zones,
-    /// Whether the operator accepts the problem. Its finder must call [`Problem::acceptable`](super::Problem::acceptable).
+    /// Whether the operator accepts the problem. Its finder must call
+    /// [`Problem::acceptable`](super::Problem::acceptable).
     Weakness,
     Returned,
     FirstNodes,

@@ -1,10 +1,11 @@
-//! Problems: everything that needs the operator's attention. The status, the health, the console and the metrics derive
-//! from one list of them, [`Status::list_problems`](crate::node::status::Status::list_problems).
+//! Problems: everything that needs the operator's attention. The status, the health, the console
+//! and the metrics derive from one list of them,
+//! [`Status::list_problems`](crate::node::status::Status::list_problems).
 //!
 //! # Add a problem
 //!
-//! Add a row to the table in [`code`], which also has its remedy. Then make the problem with [`Code::report`], where it is
-//! detected:
+//! Add a row to the table in [`code`], which also has its remedy. Then make the problem with
+//! [`Code::report`], where it is detected:
 //!
 //! | detected | hand it over |
 //! |---|---|
@@ -13,12 +14,15 @@
 //! | by another job | [`report`], at each run: with no problems, it ends those of the code |
 //! | by the [`Node`](crate::node::Node) | `Problems::set`, likewise |
 //!
-//! The last three are gossiped, so that any node shows them, after the name of the reporting node. A new code needs no level.
+//! The last three are gossiped, so that any node shows them, after the name of the reporting node.
+//! A new code needs no level.
 //!
-//! The node remembers when it first saw each problem. If a row has the true time, pass it to [`Problem::since`].
+//! The node remembers when it first saw each problem. If a row has the true time, pass it to
+//! [`Problem::since`].
 //!
-//! Name nodes by [`format_id`]; the status shows their host names instead. The step must be safe at any moment, also on the
-//! cut-off side of a network partition. A step that stops a node is a [`Way::Restart`].
+//! Name nodes by [`format_id`]; the status shows their host names instead. The step must be safe at
+//! any moment, also on the cut-off side of a network partition. A step that stops a node is a
+//! [`Way::Restart`].
 
 pub mod ban;
 pub mod code;
@@ -120,7 +124,8 @@ pub struct Problem {
     /// What was seen.
     #[serde(rename = "s")]
     pub seen: String,
-    /// The step from the table. It is gossiped for nodes of other releases, whose tables may lack the code.
+    /// The step from the table. It is gossiped for nodes of other releases, whose tables may lack
+    /// the code.
     #[serde(rename = "a")]
     pub advice: String,
     /// Every node finds it by itself, so it is not gossiped.
@@ -157,8 +162,9 @@ impl Problem {
         Self { advice: step, ..self }
     }
 
-    /// Lets the operator accept the problem. The acceptance lasts while `extent` stays the same, so that text must change
-    /// when the problem gets worse. The acceptance of an extent `A+B` also covers the lesser extent `A`.
+    /// Lets the operator accept the problem. The acceptance lasts while `extent` stays the same, so
+    /// that text must change when the problem gets worse. The acceptance of an extent `A+B` also
+    /// covers the lesser extent `A`.
     #[must_use]
     pub fn acceptable(self, extent: String) -> Self {
         Self { extent: Some(extent), ..self }
@@ -221,7 +227,8 @@ pub fn join_some(items: &[String]) -> String {
     }
 }
 
-/// Replaces this node's problems of one code. They last until the next report, or the end of the process.
+/// Replaces this node's problems of one code. They last until the next report, or the end of the
+/// process.
 pub async fn report(cx: &Cx, code: Code, problems: impl IntoIterator<Item = Problem>) {
     let command = control::ReportProblems(code, problems.into_iter().collect());
     cx.ask(command).await;

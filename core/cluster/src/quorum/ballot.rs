@@ -1,16 +1,18 @@
-//! Consensus on bucket names, by a majority of the nodes with a full copy. If two nodes create a bucket with the same
-//! name at once, one of them wins, and the other learns of it.
+//! Consensus on bucket names, by a majority of the nodes with a full copy. If two nodes create a
+//! bucket with the same name at once, one of them wins, and the other learns of it.
 //!
-//! This is CASPaxos (Rystsov, 2018): a register per name, changed by prepare and accept, without a log or a leader. The
-//! acceptors are rows of [`Table::Ballot`]. An acceptor's step is a compare-and-swap of its row ([`Guard::Unchanged`]),
-//! which is atomic in its node's writer.
+//! This is CASPaxos (Rystsov, 2018): a register per name, changed by prepare and accept, without a
+//! log or a leader. The acceptors are rows of [`Table::Ballot`]. An acceptor's step is a
+//! compare-and-swap of its row ([`Guard::Unchanged`]), which is atomic in its node's writer.
 //!
-//! The register's value is the [`AliasRow`] itself. An alias row that is later than any accepted proposal also counts
-//! as the value. Such rows are older than ballots, or come from acceptors that a layout change has left behind. That is
-//! safe, because a proposal only ever replaces a row with a later one.
+//! The register's value is the [`AliasRow`] itself. An alias row that is later than any accepted
+//! proposal also counts as the value. Such rows are older than ballots, or come from acceptors that
+//! a layout change has left behind. That is safe, because a proposal only ever replaces a row with
+//! a later one.
 //!
-//! A proposal carries all rows that belong to it. A proposer that finds an accepted proposal finishes it first. So a
-//! change that a crash has interrupted is either complete or gone, never partial.
+//! A proposal carries all rows that belong to it. A proposer that finds an accepted proposal
+//! finishes it first. So a change that a crash has interrupted is either complete or gone, never
+//! partial.
 
 use std::collections::BTreeSet;
 
@@ -39,8 +41,8 @@ use crate::{
     view::Replicas,
 };
 
-/// The maximum number of rounds lost to other proposers. Each wait is longer than the last, with random jitter, so that
-/// one proposer gets through.
+/// The maximum number of rounds lost to other proposers. Each wait is longer than the last, with
+/// random jitter, so that one proposer gets through.
 const ROUNDS_MAX: u32 = 24;
 
 /// The maximum number of rounds in which nodes fail that had just answered.
@@ -58,11 +60,13 @@ pub struct NameChange {
     pub rows: Vec<FullCopyRow>,
 }
 
-/// Changes the value of `name`. `decide` gets the current value and returns the new one, or `None` to keep it. It may
-/// be called several times. Returns the final value, once it is settled and written to the full-copy tables.
+/// Changes the value of `name`. `decide` gets the current value and returns the new one, or `None`
+/// to keep it. It may be called several times. Returns the final value, once it is settled and
+/// written to the full-copy tables.
 ///
 /// # Errors
-/// [`PeerError`] if no majority answers, or others keep changing the name. The change may still take effect later.
+/// [`PeerError`] if no majority answers, or others keep changing the name. The change may still
+/// take effect later.
 pub async fn change_alias(
     cx: &Cx,
     name: &str,
@@ -92,8 +96,9 @@ pub async fn change_alias(
     Err(PeerError::Busy)
 }
 
-/// Finishes a change of `name` whose rows have not reached all nodes; false if there is none. A failed creation may
-/// have reached a single node, and this node may have acknowledged objects in the new bucket.
+/// Finishes a change of `name` whose rows have not reached all nodes; false if there is none. A
+/// failed creation may have reached a single node, and this node may have acknowledged objects in
+/// the new bucket.
 ///
 /// # Errors
 /// As [`change_alias`].
@@ -108,7 +113,8 @@ pub async fn finish_alias_change(cx: &Cx, name: &str) -> Result<bool, PeerError>
     Ok(true)
 }
 
-/// Whether this node has the rows of a proposal. Its alias proves nothing: anti-entropy copies one table after the other.
+/// Whether this node has the rows of a proposal. Its alias proves nothing: anti-entropy copies one
+/// table after the other.
 async fn has_rows_locally(cx: &Cx, accepted: &Accepted) -> Result<bool, PeerError> {
     for row in &accepted.rows {
         let table = row.table().ok_or(PeerError::Malformed)?;
@@ -153,7 +159,8 @@ struct Proposer<'a> {
     cx: &'a Cx,
     key: Vec<u8>,
     sets: Vec<Replicas<'a>>,
-    /// The nodes whose commits are late or have failed. With a hung or full disk, a node still answers reads at once.
+    /// The nodes whose commits are late or have failed. With a hung or full disk, a node still
+    /// answers reads at once.
     sick_nodes: BTreeSet<NodeId>,
 }
 
@@ -198,7 +205,8 @@ impl<'a> Proposer<'a> {
         let change = decide(&current);
         let has_change = change.is_some();
         let proposal = match (change, accepted) {
-            // Its rows are on too few nodes. Once another value replaces it, nobody would know of them.
+            // Its rows are on too few nodes. Once another value replaces it, nobody would know of
+            // them.
             (Some(_), Some(accepted)) if half_done => Accepted { ballot, ..accepted },
             (Some(change), _) => Accepted { ballot, alias: change.alias, rows: change.rows },
             (None, Some(accepted)) => Accepted { ballot, ..accepted },
@@ -239,7 +247,8 @@ impl<'a> Proposer<'a> {
         }
     }
 
-    /// Reads a majority. A round asks only these nodes, so the read goes on while others could replace the sick ones.
+    /// Reads a majority. A round asks only these nodes, so the read goes on while others could
+    /// replace the sick ones.
     async fn read_acceptors(&self) -> Result<Vec<(NodeId, Acceptor)>, PeerError> {
         let keys = vec![(Table::Ballot, self.key.clone()), (Table::Alias, self.key.clone())];
         let read = Read::Get(keys);
@@ -265,7 +274,8 @@ impl<'a> Proposer<'a> {
         Ok(answers)
     }
 
-    /// Whether the healthy nodes that have answered are no majority, but would be one with those that are about to answer.
+    /// Whether the healthy nodes that have answered are no majority, but would be one with those
+    /// that are about to answer.
     fn can_avoid_sick_nodes(
         &self,
         answers: &[(NodeId, Acceptor)],

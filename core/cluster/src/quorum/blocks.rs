@@ -28,8 +28,9 @@ use crate::{
 /// After this time, a check of files is hedged.
 const SLOW_CHECK_TIME: Duration = Duration::from_millis(500);
 
-/// Stores a block on a write quorum of its position, together with the rows of `then`, which must belong to the same
-/// replica set (see [`have_same_replicas`](super::have_same_replicas)). Outcome and errors as in [`write`](super::write()).
+/// Stores a block on a write quorum of its position, together with the rows of `then`, which must
+/// belong to the same replica set (see [`have_same_replicas`](super::have_same_replicas)). Outcome
+/// and errors as in [`write`](super::write()).
 pub async fn store_block(cx: &Cx, block: Payload, then: Batch) -> Result<Outcome, PeerError> {
     let hash = block.hash();
     let position = Position::of_block(hash);
@@ -55,8 +56,9 @@ pub async fn store_block(cx: &Cx, block: Payload, then: Batch) -> Result<Outcome
     Ok(outcome)
 }
 
-/// Frees the file of a block whose rows this node has just refused, unless the block had a file or a count before. Not for a
-/// commit that has failed or timed out, because that may still be applied.
+/// Frees the file of a block whose rows this node has just refused, unless the block had a file or
+/// a count before. Not for a commit that has failed or timed out, because that may still be
+/// applied.
 pub async fn release_refused_block(cx: &Cx, block: Hash) {
     let released = async {
         for block in cx.run_chore(BlockChore::TakeFresh(block)).await?.into_files() {
@@ -84,12 +86,12 @@ pub fn load_rtt(view: &View, hash: Hash) -> Duration {
     max_rtt(view, sources.into_iter().take(1))
 }
 
-/// [`write()`](super::write()) of references to blocks that are already stored. Also returns the `blocks` that must be
-/// stored again before the write may be acknowledged: fewer than a write quorum have both the references and the
-/// block's file.
+/// [`write()`](super::write()) of references to blocks that are already stored. Also returns the
+/// `blocks` that must be stored again before the write may be acknowledged: fewer than a write
+/// quorum have both the references and the block's file.
 ///
-/// The replicas check the files while they commit, so this takes no longer than the write. A replica without a file
-/// queues the block to be fetched.
+/// The replicas check the files while they commit, so this takes no longer than the write. A
+/// replica without a file queues the block to be fetched.
 pub async fn write_references(
     cx: &Cx,
     position: Position,
@@ -103,7 +105,8 @@ pub async fn write_references(
     let checks: Vec<(NodeId, Wait<_>)> = checks.collect();
     let mut applied = Vec::new();
     let call = |node| cx.commit(node, batch.clone());
-    // If one replica lacks a block and another is late, storing the block again is faster than waiting.
+    // If one replica lacks a block and another is late, storing the block again is faster than
+    // waiting.
     let late: Vec<NodeId> = view.late_nodes.iter().copied().collect();
     let timer = &mut WriteTimer::for_commit(cx, &sets);
     let outcome = write_or_give_up(timer, &sets, &[], call, |_| true, &late, &mut applied).await?;
@@ -115,7 +118,8 @@ pub async fn write_references(
     let has_applied = |node: &NodeId| applied.iter().any(|(each, _)| each == node);
     let mut pending = PendingCalls::new();
     for (node, check) in checks {
-        // A replica whose data disk hangs commits, but never checks. One that has committed later then takes its place.
+        // A replica whose data disk hangs commits, but never checks. One that has committed later
+        // then takes its place.
         let is_spare = !has_applied(&node);
         let call = &call;
         pending.push(
@@ -161,10 +165,11 @@ pub async fn write_references(
     Ok((outcome, short.map(|(block, _)| *block).collect()))
 }
 
-/// Queues the check of a block whose file the own node could not read. If the block is needed, it is then fetched from
-/// another node. Call this when the own node's [`PeerEffect::LoadBlock`](crate::effect::PeerEffect::LoadBlock) failed with
-/// [`PeerError::Missing`], [`PeerError::Corrupt`] or [`PeerError::Disk`]. Does nothing while the block is queued or
-/// waits for a retry.
+/// Queues the check of a block whose file the own node could not read. If the block is needed, it
+/// is then fetched from another node. Call this when the own node's
+/// [`PeerEffect::LoadBlock`](crate::effect::PeerEffect::LoadBlock) failed with
+/// [`PeerError::Missing`], [`PeerError::Corrupt`] or [`PeerError::Disk`]. Does nothing while the
+/// block is queued or waits for a retry.
 pub async fn queue_block_repair(cx: &Cx, block: Hash) {
     let rows = [Table::Fetch, Table::BlockError].map(|table| (table, key::block_count(block)));
     let queued = get_local(cx, rows.to_vec()).await;

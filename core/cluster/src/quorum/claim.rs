@@ -1,5 +1,5 @@
-//! Consensus on conditional writes: counts the replicas' answers to claims and proposals. [`mews_store::claim`] is a
-//! replica's part.
+//! Consensus on conditional writes: counts the replicas' answers to claims and proposals.
+//! [`mews_store::claim`] is a replica's part.
 
 use bytes::Bytes;
 use mews_base::{
@@ -52,7 +52,8 @@ pub struct Proposal {
 pub struct GrantedClaim {
     /// The latest object row.
     pub row: Option<ObjectRow>,
-    /// Whether the row stands, because a majority has it and nothing later. Otherwise, [`write_back_latest`] may help.
+    /// Whether the row stands, because a majority has it and nothing later. Otherwise,
+    /// [`write_back_latest`] may help.
     pub row_stands: bool,
     /// The row of each replica.
     pub rows: Vec<(NodeId, Option<ObjectReply>)>,
@@ -86,8 +87,8 @@ pub enum ClaimQuorum {
     All,
 }
 
-/// Claims the key of an object row under this ballot. The view of `cx` must have overlapping quorums
-/// ([`Cx::for_deletion`]).
+/// Claims the key of an object row under this ballot. The view of `cx` must have overlapping
+/// quorums ([`Cx::for_deletion`]).
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer.
@@ -138,8 +139,8 @@ fn name_writer(view: &View) -> Box<ProcessId> {
     Box::new(ProcessId { node: view.node, boot: view.boot })
 }
 
-/// Writes the latest of these rows back, like a read of these replicas. A read of others may find neither that row nor
-/// a later one. Returns whether the row stands now.
+/// Writes the latest of these rows back, like a read of these replicas. A read of others may find
+/// neither that row nor a later one. Returns whether the row stands now.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer.
@@ -160,8 +161,9 @@ pub async fn write_back_latest(
     Ok(repaired == RepairOutcome::Done)
 }
 
-/// Proposes a row under a ballot that was granted. Once it is accepted, only this row or a later one can follow the one
-/// on which its condition held. A replica accepts it only if the guards hold.
+/// Proposes a row under a ballot that was granted. Once it is accepted, only this row or a later
+/// one can follow the one on which its condition held. A replica accepts it only if the guards
+/// hold.
 pub async fn propose_row(
     cx: &Cx,
     position: Position,
@@ -298,8 +300,9 @@ impl ClaimResponses {
         latest.filter(|proposal| Some(proposal.row.rank()) > latest_row)
     }
 
-    /// Whether a majority has granted the claim, and none of it can have forgotten a rival of the latest proposal. The row of
-    /// such a rival may wait at an absent replica. It has a later place, so it would replace a write completed by a vote.
+    /// Whether a majority has granted the claim, and none of it can have forgotten a rival of the
+    /// latest proposal. The row of such a rival may wait at an absent replica. It has a later
+    /// place, so it would replace a write completed by a vote.
     fn knows_all_rivals(&self, sets: &[Replicas<'_>]) -> bool {
         let proposal = self.find_proposal().filter(|it| it.row.is_completed_by_vote());
         let proposed_at = proposal.and_then(|it| it.row.ballot()).map(|it| it.stamp().wall());
@@ -369,7 +372,8 @@ async fn collect_grants(
     answers
 }
 
-/// Returns once all these nodes are late. The view of a request does not show the nodes that have become late since its start.
+/// Returns once all these nodes are late. The view of a request does not show the nodes that have
+/// become late since its start.
 async fn wait_until_late(cx: &Cx, nodes: &[NodeId], sent_at: Instant) {
     let view = cx.view();
     let prompt = nodes.iter().filter(|node| !view.is_late(**node));

@@ -1,4 +1,5 @@
-//! Reads a whole full-copy table as a majority has it. Its rows cross the network only while the copies differ.
+//! Reads a whole full-copy table as a majority has it. Its rows cross the network only while the
+//! copies differ.
 
 use std::marker::PhantomData;
 
@@ -15,7 +16,8 @@ use super::{
 };
 use crate::{effect::PeerError, flow, task::Cx};
 
-/// The rows of a table in the order of their keys, with each change that was acknowledged before [`Self::open`].
+/// The rows of a table in the order of their keys, with each change that was acknowledged before
+/// [`Self::open`].
 pub struct ConfirmedRows<'a, R> {
     cx: &'a Cx,
     is_own_copy_current: bool,

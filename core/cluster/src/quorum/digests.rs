@@ -13,8 +13,8 @@ use crate::{
 /// Decides which replicas are asked for a digest.
 pub(super) struct DigestPlan<'a> {
     read: &'a Read,
-    /// Fewer than the read needs, so every quorum has a whole answer. Replicas that replace a slow or failed one are not
-    /// among them.
+    /// Fewer than the read needs, so every quorum has a whole answer. Replicas that replace a slow
+    /// or failed one are not among them.
     digest_nodes: Vec<NodeId>,
 }
 
@@ -66,7 +66,8 @@ pub(super) fn find_agreed(answers: &[Answer]) -> Option<usize> {
     others.map(|(_, other)| other).all(agrees).then_some(at)
 }
 
-/// Replaces each digest with the answer that it stands for. `None` if no replica has sent that answer.
+/// Replaces each digest with the answer that it stands for. `None` if no replica has sent that
+/// answer.
 pub(super) fn expand_digests(mut answers: Vec<Answer>) -> Option<Vec<Answer>> {
     for at in 0..answers.len() {
         if matches!(answers[at], Answer::Digest(_)) {

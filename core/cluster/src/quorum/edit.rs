@@ -38,8 +38,9 @@ async fn get_row_with_bytes<R: Row>(
     Ok(Some((row, value)))
 }
 
-/// Changes a row as a majority of the nodes has it. The first callback maps the stored row, if any, to the one to
-/// change. Returns the final row once every reachable node has it; `None` if concurrent writers undo every attempt.
+/// Changes a row as a majority of the nodes has it. The first callback maps the stored row, if any,
+/// to the one to change. Returns the final row once every reachable node has it; `None` if
+/// concurrent writers undo every attempt.
 pub async fn edit_row<R: Row, E: From<PeerError>>(
     cx: &Cx,
     row_key: &[u8],
@@ -68,7 +69,8 @@ pub async fn edit_row<R: Row, E: From<PeerError>>(
         }
         let is_guarded = !batch.guards.is_empty();
         let outcome = write_full_copy_everywhere(cx, batch).await?;
-        // The guard proves the success. Another attempt would meet later changes, and undo them or fail.
+        // The guard proves the success. Another attempt would meet later changes, and undo them or
+        // fail.
         if is_guarded && matches!(outcome, Outcome::Applied(_)) && row.merge(new.clone()) == new {
             return Ok(Some(new));
         }

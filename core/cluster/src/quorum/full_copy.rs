@@ -17,18 +17,19 @@ use super::{
 };
 use crate::{effect::PeerError, node::control, task::Cx};
 
-/// The maximum number of rows to read in one message. A bucket's row has at most about 260 KiB, with all possible
-/// settings and the space for its names. Twice as many rows fit into a message
+/// The maximum number of rows to read in one message. A bucket's row has at most about 260 KiB,
+/// with all possible settings and the space for its names. Twice as many rows fit into a message
 /// ([`MESSAGE_MAX`](mews_wire::limits::MESSAGE_MAX)).
 pub const FULL_COPY_PAGE: usize = 128;
 
-/// Reads from the own node, which has a full copy of the tables that are not sharded. It may lag behind: before telling
-/// a client that something does not exist, call [`get_confirmed`].
+/// Reads from the own node, which has a full copy of the tables that are not sharded. It may lag
+/// behind: before telling a client that something does not exist, call [`get_confirmed`].
 pub async fn read_local(cx: &Cx, read: Read) -> Result<Answer, PeerError> {
     cx.read(cx.view().node, read).await
 }
 
-/// Reads from one holder, which may be this node. While this node recovers, its own rows prove nothing.
+/// Reads from one holder, which may be this node. While this node recovers, its own rows prove
+/// nothing.
 pub async fn read_holder(cx: &Cx, holder: NodeId, read: Read) -> Result<Answer, PeerError> {
     if holder == cx.view().node && cx.view().recovering {
         return Err(PeerError::Syncing);
@@ -36,8 +37,8 @@ pub async fn read_holder(cx: &Cx, holder: NodeId, read: Read) -> Result<Answer, 
     cx.read(holder, read).await
 }
 
-/// The rows at these keys of the full-copy tables, in order, as the own node has them. If one is damaged here, as a
-/// quorum has them.
+/// The rows at these keys of the full-copy tables, in order, as the own node has them. If one is
+/// damaged here, as a quorum has them.
 pub async fn get_local(
     cx: &Cx,
     keys: Vec<(Table, Vec<u8>)>,
@@ -138,8 +139,8 @@ async fn read_from_quorum(cx: &Cx, read: &Read) -> Result<Vec<Answer>, PeerError
     Ok(answers)
 }
 
-/// Writes rows of the other nodes to the own one, without waiting. The own node may be a gateway, which does not count
-/// for quorums.
+/// Writes rows of the other nodes to the own one, without waiting. The own node may be a gateway,
+/// which does not count for quorums.
 fn copy_to_gateway(cx: &Cx, keys: Vec<(Table, Vec<u8>)>, values: &[Option<Stored>]) {
     let view = cx.view();
     let rows = keys.into_iter().zip(values);
@@ -154,8 +155,9 @@ fn copy_to_gateway(cx: &Cx, keys: Vec<(Table, Vec<u8>)>, values: &[Option<Stored
     }
 }
 
-/// Applies a batch to the full-copy tables on every node with a role. Returns once a majority of the storage nodes has
-/// it, in each layout in force. Outcome and errors as in [`write`](super::write()).
+/// Applies a batch to the full-copy tables on every node with a role. Returns once a majority of
+/// the storage nodes has it, in each layout in force. Outcome and errors as in
+/// [`write`](super::write()).
 pub async fn write_full_copy_to_majority(cx: &Cx, batch: Batch) -> Result<Outcome, PeerError> {
     let sets = cx.view().ring.full_copy_write_sets();
     let timer = &mut WriteTimer::for_commit(cx, &sets);
@@ -163,8 +165,8 @@ pub async fn write_full_copy_to_majority(cx: &Cx, batch: Batch) -> Result<Outcom
         .await
 }
 
-/// [`write_full_copy_to_majority`], but returns only once each other node has applied it too or is unreachable. So a revoked
-/// permission is revoked on all reachable nodes by then.
+/// [`write_full_copy_to_majority`], but returns only once each other node has applied it too or is
+/// unreachable. So a revoked permission is revoked on all reachable nodes by then.
 pub async fn write_full_copy_everywhere(cx: &Cx, batch: Batch) -> Result<Outcome, PeerError> {
     let view = cx.view();
     let sets = view.ring.full_copy_write_sets();
@@ -181,14 +183,16 @@ pub async fn write_full_copy_everywhere(cx: &Cx, batch: Batch) -> Result<Outcome
     Ok(outcome)
 }
 
-/// Reports that the own node has failed to commit rows of the full-copy tables, which may have revoked a permission.
+/// Reports that the own node has failed to commit rows of the full-copy tables, which may have
+/// revoked a permission.
 pub async fn distrust_full_copies(cx: &Cx) {
     cx.ask(control::DistrustFullCopies).await;
 }
 
-/// [`write_full_copy_to_majority`], but returns only once a write quorum of each of `positions` has it too. From then on, no write
-/// to these positions passes a guard that the new rows cause to fail. Returns the nodes that have applied it by then,
-/// including those quorums. For batches without guards.
+/// [`write_full_copy_to_majority`], but returns only once a write quorum of each of `positions` has
+/// it too. From then on, no write to these positions passes a guard that the new rows cause to
+/// fail. Returns the nodes that have applied it by then, including those quorums. For batches
+/// without guards.
 pub async fn write_full_copy_at(
     cx: &Cx,
     positions: &[Position],

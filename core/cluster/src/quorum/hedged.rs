@@ -26,8 +26,8 @@ const HEDGE_DELAY_MAX: Duration = Duration::from_secs(2);
 /// The assumed round trip to a node without a measurement.
 const ASSUMED_RTT: Duration = Duration::from_millis(50);
 
-/// `nodes` in the order in which to ask them: this one, then connected ones, nearest first, then late ones, then the
-/// others. A node that is still recovering does not ask itself.
+/// `nodes` in the order in which to ask them: this one, then connected ones, nearest first, then
+/// late ones, then the others. A node that is still recovering does not ask itself.
 pub(super) fn order_for_read(view: &View, nodes: &[NodeId]) -> Vec<NodeId> {
     let mut order: Vec<NodeId> =
         nodes.iter().copied().filter(|node| *node != view.node || !view.recovering).collect();
@@ -149,7 +149,8 @@ where
         false
     }
 
-    /// Asks enough members of each group to get the answers wanted, provided that all of them answer.
+    /// Asks enough members of each group to get the answers wanted, provided that all of them
+    /// answer.
     fn ask_enough(&mut self) {
         for at in 0..self.groups.len() {
             let group = &self.groups[at];
@@ -166,9 +167,9 @@ where
     }
 }
 
-/// Answers of `need` replicas, and of enough members of each set in `extra_sets` to prove that a write quorum of it has
-/// what they agree on. It waits for the latter no longer than until a hedged request would be due. `on_failure` is called
-/// for each failure.
+/// Answers of `need` replicas, and of enough members of each set in `extra_sets` to prove that a
+/// write quorum of it has what they agree on. It waits for the latter no longer than until a hedged
+/// request would be due. `on_failure` is called for each failure.
 ///
 /// # Errors
 /// [`PeerError`] if fewer answer than needed.

@@ -1,15 +1,18 @@
 //! Decides whether an object row stands.
 //!
-//! A row *stands* once a write quorum of each replica set in force has merged it, and a read quorum of each had nothing
-//! later at that moment or at an earlier one. No reader returns a row, and no writer acknowledges it as the last one,
-//! before it stands. A writer writes again only once its row can never stand. A replica that lacks rows which it should
-//! have cannot tell whether a later one exists.
+//! A row *stands* once a write quorum of each replica set in force has merged it, and a read quorum
+//! of each had nothing later at that moment or at an earlier one. No reader returns a row, and no
+//! writer acknowledges it as the last one, before it stands. A writer writes again only once its
+//! row can never stand. A replica that lacks rows which it should have cannot tell whether a later
+//! one exists.
 //!
-//! A model with three and four replicas, slow clocks, anti-entropy and a layout change was checked exhaustively.
+//! A model with three and four replicas, slow clocks, anti-entropy and a layout change was checked
+//! exhaustively.
 //!
-//! One exception is outside that model. A set that reads do not use yet lacks rows anyway, and the set that reads use has
-//! each row that stood. So in the future set, it is enough that all members have merged the row, and none has a later one.
-//! Otherwise, no row could stand while its only copy moves to a recovering node.
+//! One exception is outside that model. A set that reads do not use yet lacks rows anyway, and the
+//! set that reads use has each row that stood. So in the future set, it is enough that all members
+//! have merged the row, and none has a later one. Otherwise, no row could stand while its only copy
+//! moves to a recovering node.
 
 use mews_base::{
     id::{NodeId, Position},
@@ -38,8 +41,8 @@ use crate::{
 pub enum LatestWrite {
     /// The row stands, so it is later than all rows that were acknowledged before the write began.
     Done,
-    /// The row can never stand, so no reader has seen it or ever will. The writer may write again, with a stamp later
-    /// than this.
+    /// The row can never stand, so no reader has seen it or ever will. The writer may write again,
+    /// with a stamp later than this.
     Superseded(Stamp),
     /// Undecided, because too few replicas have answered.
     Undecided,
@@ -53,17 +56,20 @@ impl Refusable for LatestWrite {
     }
 }
 
-/// Whether a replica of `position` is down or late. If the others disagree, [`write_as_latest`] would wait for it, and
-/// might stay undecided. The writer then uses [`read_stamps`] instead. This is only a hint: both ways are always correct.
+/// Whether a replica of `position` is down or late. If the others disagree, [`write_as_latest`]
+/// would wait for it, and might stay undecided. The writer then uses [`read_stamps`] instead. This
+/// is only a hint: both ways are always correct.
 pub fn has_late_replica(view: &View, position: Position) -> bool {
     let is_late = |node: &NodeId| view.is_late(*node);
     view.ring.write_sets(position).iter().any(|set| set.nodes.iter().any(is_late))
 }
 
-/// The stamps of these object rows; 0 for an absent one. A row with a later stamp needs only one [`write()`](super::write()).
+/// The stamps of these object rows; 0 for an absent one. A row with a later stamp needs only one
+/// [`write()`](super::write()).
 ///
-/// A write quorum has each row that stood before this read, so the read finds it or a later one. Any row that supersedes the
-/// new one is therefore concurrent, and may count as the later write. No client sees these rows, so they need no repair.
+/// A write quorum has each row that stood before this read, so the read finds it or a later one.
+/// Any row that supersedes the new one is therefore concurrent, and may count as the later write.
+/// No client sees these rows, so they need no repair.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer, or a row does not decode.
@@ -90,7 +96,8 @@ pub(super) fn count_overlap(set: Replicas<'_>) -> usize {
     set.sync_quorum().min(set.write_quorum())
 }
 
-/// Writes an object row, and the rows that belong to it, for a writer that writes again if its row is not the latest.
+/// Writes an object row, and the rows that belong to it, for a writer that writes again if its row
+/// is not the latest.
 ///
 /// # Errors
 /// As [`write()`](super::write())'s.
@@ -140,9 +147,9 @@ pub async fn write_each_as_latest(
     })
 }
 
-/// Writes `ops` back for a reader, with one `call` to each node. Returns [`LatestWrite::Done`] if all object rows among them
-/// stand, as far as is known once a write quorum has them. A new read finds out more than waiting does, unless a member
-/// of the quorum lacks rows.
+/// Writes `ops` back for a reader, with one `call` to each node. Returns [`LatestWrite::Done`] if
+/// all object rows among them stand, as far as is known once a write quorum has them. A new read
+/// finds out more than waiting does, unless a member of the quorum lacks rows.
 pub(super) async fn write_back_objects(
     timer: &mut WriteTimer<'_>,
     view: &View,
@@ -214,8 +221,8 @@ fn decide_outcome(
         answers.iter().filter_map(|(_, applied)| applied.find_superseded(row)).map(|by| by.by);
     match later.max().filter(|later| *later > Stamp(0)) {
         _ if stands => LatestWrite::Done,
-        // Only its writer's messages bring a row into a replica set. If none of them has made it current, no replica
-        // has it.
+        // Only its writer's messages bring a row into a replica set. If none of them has made it
+        // current, no replica has it.
         Some(stamp) if barred || all => LatestWrite::Superseded(stamp),
         Some(_) | None => LatestWrite::Undecided,
     }

@@ -1,12 +1,14 @@
 //! Listings: reads every index shard from a read quorum of its replicas, and asks each node once.
 //!
-//! Replicas skip their tombstones, so that the round trips do not grow with the deletions. A row that too few of them
-//! list is either new or deleted, and one more call decides on all such rows of a page.
+//! Replicas skip their tombstones, so that the round trips do not grow with the deletions. A row
+//! that too few of them list is either new or deleted, and one more call decides on all such rows
+//! of a page.
 //!
-//! A damaged row may have been the only one in the read quorum that knew the latest write. So for each page with a
-//! placeholder, a further replica is asked, as long as there is one. If that replica fails, too few sound copies cannot
-//! replace the placeholder: the page fails, as a read of the row does. Without any sound copy, the placeholder stays, unless
-//! that replica is connected and may answer a retry.
+//! A damaged row may have been the only one in the read quorum that knew the latest write. So for
+//! each page with a placeholder, a further replica is asked, as long as there is one. If that
+//! replica fails, too few sound copies cannot replace the placeholder: the page fails, as a read of
+//! the row does. Without any sound copy, the placeholder stays, unless that replica is connected
+//! and may answer a retry.
 
 use std::collections::BTreeMap;
 
@@ -29,14 +31,16 @@ use crate::{
 /// The maximum number of uncertain prefixes to check concurrently.
 const PREFIX_CHECKS_MAX: usize = 8;
 
-/// The minimum page size of a replica's answer: after many deletions, a page contains mostly tombstones.
+/// The minimum page size of a replica's answer: after many deletions, a page contains mostly
+/// tombstones.
 const PAGE_MIN: usize = 100;
 
-/// The size of further pages if the first one has too few live rows: as large as any client can ask for.
+/// The size of further pages if the first one has too few live rows: as large as any client can ask
+/// for.
 const PAGE_MAX: usize = 1001;
 
-/// One page of a bucket's listing, over the shards in `list`: live rows and common prefixes, as a read quorum of each
-/// shard has them.
+/// One page of a bucket's listing, over the shards in `list`: live rows and common prefixes, as a
+/// read quorum of each shard has them.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas of a shard answer.
@@ -55,8 +59,8 @@ fn find_common_replicas<'a>(view: &'a View, list: &ListQuery) -> Option<Replicas
     sets.next().filter(|first| sets.all(|set| set.nodes == first.nodes))
 }
 
-/// The page on which a read quorum agrees, for which all replicas but one send only a digest. `None` if they differ, if
-/// they agree on a damaged row, or if the shards have different replicas.
+/// The page on which a read quorum agrees, for which all replicas but one send only a digest.
+/// `None` if they differ, if they agree on a damaged row, or if the shards have different replicas.
 async fn read_agreed_page(cx: &Cx, list: &ListQuery) -> Result<Option<Listing>, PeerError> {
     let Some(replicas) = find_common_replicas(cx.view(), list) else { return Ok(None) };
     let read = Read::List(list.clone());
@@ -79,7 +83,8 @@ async fn read_agreed_page(cx: &Cx, list: &ListQuery) -> Result<Option<Listing>, 
     Ok(Some(page))
 }
 
-/// Like [`list_bucket`], as seen by `nodes`. It asks enough of them that every write to a shard needs one, in each layout in force.
+/// Like [`list_bucket`], as seen by `nodes`. It asks enough of them that every write to a shard
+/// needs one, in each layout in force.
 ///
 /// # Errors
 /// [`PeerError`] if these are too few, or too few of them answer.
@@ -87,8 +92,8 @@ pub async fn list_among(cx: &Cx, list: ListQuery, nodes: &[NodeId]) -> Result<Li
     Box::pin(list_replicated(cx, list, Some(nodes))).await
 }
 
-/// Builds the listing page by page. Merging shrinks the replicas' pages, because one replica may know of deletions that
-/// others have missed.
+/// Builds the listing page by page. Merging shrinks the replicas' pages, because one replica may
+/// know of deletions that others have missed.
 async fn list_replicated(
     cx: &Cx,
     list: ListQuery,
@@ -164,7 +169,8 @@ async fn read_merged_page(
     Ok(page)
 }
 
-/// Reads the uncertain rows of a page again, now with their tombstones, and keeps those that are live.
+/// Reads the uncertain rows of a page again, now with their tombstones, and keeps those that are
+/// live.
 async fn verify_rows(
     cx: &Cx,
     list: &ListQuery,
@@ -292,7 +298,8 @@ impl ShardProgress {
     }
 }
 
-/// The members of `nodes` that hold `position`, and how many of them must answer for an overlap with every write.
+/// The members of `nodes` that hold `position`, and how many of them must answer for an overlap
+/// with every write.
 fn select_write_holders(
     view: &View,
     position: Position,
@@ -306,16 +313,18 @@ fn select_write_holders(
     }
     let holders: Vec<NodeId> =
         order.iter().filter(|node| view.ring.holds(**node, position)).copied().collect();
-    // With several sets, ask all holders. It is not worth finding out which of them make a quorum of each set.
+    // With several sets, ask all holders. It is not worth finding out which of them make a quorum
+    // of each set.
     let need = if let [set] = &sets[..] { set.write_quorum() } else { holders.len() };
     Ok((holders, need))
 }
 
-/// The entries that a node probably contributes to a page if it is asked for `shards` shards. In a large cluster, whole
-/// pages of all nodes would be mostly discarded. If a share is too small, the merged page ends early,
-/// and a second round with whole pages follows.
+/// The entries that a node probably contributes to a page if it is asked for `shards` shards. In a
+/// large cluster, whole pages of all nodes would be mostly discarded. If a share is too small, the
+/// merged page ends early, and a second round with whole pages follows.
 fn estimate_page_share(list: &ListQuery, shards: usize) -> usize {
-    // Keys are spread by their hashes. Five standard deviations more suffice for all of a hundred nodes, nearly always.
+    // Keys are spread by their hashes. Five standard deviations more suffice for all of a hundred
+    // nodes, nearly always.
     let expected = list.limit.saturating_mul(shards).div_ceil(list.shards.len());
     let share = expected.saturating_add(5 * expected.isqrt() + 5);
     // A common prefix may be in every shard.

@@ -1,4 +1,5 @@
-//! Loads a block, or pieces of it, from the holder that the node's [scheduler](crate::node::loads) chooses.
+//! Loads a block, or pieces of it, from the holder that the node's [scheduler](crate::node::loads)
+//! chooses.
 
 use std::{ops::Range, time::Duration};
 
@@ -65,7 +66,8 @@ fn assess_source(view: &View, holders: &[NodeId], node: NodeId) -> SourceCost {
     }
 }
 
-/// How many blocks of `len` bytes keep the lines from these holders busy. 0 if one of them is nearby.
+/// How many blocks of `len` bytes keep the lines from these holders busy. 0 if one of them is
+/// nearby.
 pub fn size_load_window(view: &View, holders: &[NodeId], len: u32) -> usize {
     let holders = holders.iter().filter(|node| view.is_up(**node));
     let len = u64::from(len.max(1));
@@ -77,8 +79,8 @@ pub fn size_load_window(view: &View, holders: &[NodeId], len: u32) -> usize {
     usize::try_from(bytes.min(WINDOWS_BYTES_MAX) / len).unwrap_or(usize::MAX)
 }
 
-/// Loads a block of about `bytes` bytes. Asks another source in place of one that fails, and beside one that it would
-/// overtake. `None` once all have failed.
+/// Loads a block of about `bytes` bytes. Asks another source in place of one that fails, and beside
+/// one that it would overtake. `None` once all have failed.
 ///
 /// [`Lane::Background`] copies blocks between disks, so its result is in [`LoadForm::Stored`].
 pub async fn load_from_sources(
@@ -144,13 +146,15 @@ async fn race_sources<T, F: Future<Output = Result<T, PeerError>> + Unpin>(
 /// Loads a block of `len` bytes from a replica of any layout in force, or of a past one.
 ///
 /// # Errors
-/// [`PeerError`] of the sources, once all have failed. A temporary error takes precedence over a permanent one.
+/// [`PeerError`] of the sources, once all have failed. A temporary error takes precedence over a
+/// permanent one.
 pub async fn load_block(cx: &Cx, hash: Hash, len: u32) -> Result<Payload, PeerError> {
     load_from_holders(cx, LoadTarget::Block(hash), len, |node| cx.load_block(node, hash)).await
 }
 
-/// Like [`load_block`], but loads only the pieces with these `bytes` if it can. `demand` is the number of the block's bytes
-/// that the reader will need in all, or 0 if an earlier load has reported them.
+/// Like [`load_block`], but loads only the pieces with these `bytes` if it can. `demand` is the
+/// number of the block's bytes that the reader will need in all, or 0 if an earlier load has
+/// reported them.
 ///
 /// # Errors
 /// As [`load_block`]'s.
@@ -210,7 +214,8 @@ async fn load_from_holders<T, F: Future<Output = Result<T, PeerError>> + Unpin>(
         let mut order = order_for_read(view, &sources);
         // A node that is recovering its metadata may well have the file.
         order.extend(sources.iter().filter(|node| **node == view.node && view.recovering));
-        // A node that is cut off skips those that are down. They may have the block, so it is not proven lost.
+        // A node that is cut off skips those that are down. They may have the block, so it is not
+        // proven lost.
         for node in sources.iter().filter(|node| !order.contains(node)) {
             on_failure(*node, PeerError::Unreachable);
         }

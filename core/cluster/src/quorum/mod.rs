@@ -1,8 +1,10 @@
-//! Quorum reads and writes of tables and blocks, for handlers. With one member, a quorum is one call.
+//! Quorum reads and writes of tables and blocks, for handlers. With one member, a quorum is one
+//! call.
 //!
-//! A read asks a quorum of the nearest replicas, and others when these fail or are slow. A write goes to every member
-//! of every replica set in force, and returns when each set has its quorum; the rest continues in the background. So
-//! the quorums of a node with an older layout and of one with a newer layout always overlap.
+//! A read asks a quorum of the nearest replicas, and others when these fail or are slow. A write
+//! goes to every member of every replica set in force, and returns when each set has its quorum;
+//! the rest continues in the background. So the quorums of a node with an older layout and of one
+//! with a newer layout always overlap.
 
 mod ballot;
 mod beyond_one;
@@ -71,14 +73,16 @@ pub fn have_same_replicas(view: &View, a: Position, b: Position) -> bool {
         && view.ring.write_sets(a) == view.ring.write_sets(b)
 }
 
-/// Whether a single replica decides about the rows of `position`. Then a guard is exact, because the only writer checks
-/// it inside its transaction. With several replicas, one may apply a batch that another refuses.
+/// Whether a single replica decides about the rows of `position`. Then a guard is exact, because
+/// the only writer checks it inside its transaction. With several replicas, one may apply a batch
+/// that another refuses.
 pub fn has_single_replica(view: &View, position: Position) -> bool {
     is_single_node(&view.ring.write_sets(position))
 }
 
-/// Whether rows of `position` may be removed without a tombstone: a single node has held it in all remembered layouts.
-/// Another holder might hand over its rows later, and would have to find out that they were dropped.
+/// Whether rows of `position` may be removed without a tombstone: a single node has held it in all
+/// remembered layouts. Another holder might hand over its rows later, and would have to find out
+/// that they were dropped.
 pub fn has_single_source(view: &View, position: Position) -> bool {
     view.ring.sources(position).len() == 1
 }
@@ -92,7 +96,8 @@ fn is_single_node(sets: &[Replicas<'_>]) -> bool {
     matches!(sets, [set] if set.nodes.len() == 1)
 }
 
-/// The error to report of two. A temporary error takes precedence, because it tells the client to retry.
+/// The error to report of two. A temporary error takes precedence, because it tells the client to
+/// retry.
 fn prefer_temporary(a: Option<PeerError>, b: PeerError) -> PeerError {
     match a {
         // A disk that fails may well have a sound copy, so the block is not proven lost.

@@ -1,12 +1,13 @@
 //! Merges several replicas' pages of a listing into one. Pure.
 //!
-//! A truncated page says nothing about keys after its last entry, so the merged page ends where the first truncated
-//! page does. Up to there, each row is the merge of a read quorum's rows, tombstones included. A common prefix is
-//! certain if a read quorum names the same live row under it. Otherwise, it may come from a replica that has missed a
-//! deletion.
+//! A truncated page says nothing about keys after its last entry, so the merged page ends where the
+//! first truncated page does. Up to there, each row is the merge of a read quorum's rows,
+//! tombstones included. A common prefix is certain if a read quorum names the same live row under
+//! it. Otherwise, it may come from a replica that has missed a deletion.
 //!
-//! If the replicas have skipped their tombstones, the same holds for a row: it is certain if a read quorum lists it.
-//! The placeholder of a damaged row does not count towards that quorum, because the damaged row may be a tombstone.
+//! If the replicas have skipped their tombstones, the same holds for a row: it is certain if a read
+//! quorum lists it. The placeholder of a damaged row does not count towards that quorum, because
+//! the damaged row may be a tombstone.
 
 use mews_base::id::VersionId;
 use mews_store::{
@@ -24,7 +25,8 @@ pub(super) struct MergedPage {
     pub entries: Vec<MergedEntry>,
     /// The start of the next page, if there may be more.
     pub next: Option<ListStart>,
-    /// Whether fewer sound copies than a read quorum stand in for a damaged row. These copies may all be stale.
+    /// Whether fewer sound copies than a read quorum stand in for a damaged row. These copies may
+    /// all be stale.
     pub has_unproven_stand_in: bool,
     /// Whether no page has a sound copy of a damaged row.
     pub keeps_placeholder: bool,
@@ -54,7 +56,8 @@ fn has_value(entry: &ListEntry, expected: &[u8]) -> bool {
     matches!(entry, ListEntry::Row { value, .. } if value == expected)
 }
 
-/// Merges `pages`, each of which covers some of the shards. `need` returns the read quorum of a shard.
+/// Merges `pages`, each of which covers some of the shards. `need` returns the read quorum of a
+/// shard.
 pub(super) fn merge_pages(
     list: &ListQuery,
     pages: Vec<Listing>,
@@ -74,7 +77,8 @@ pub(super) fn merge_pages(
     let quorum = list.shards.iter().map(|shard| need(*shard)).max().unwrap_or(1);
     let copies_needed = match list.filter {
         ListFilter::Live { .. } => quorum,
-        // Pages with tombstones decide on every row, also on a placeholder that no replica has replaced.
+        // Pages with tombstones decide on every row, also on a placeholder that no replica has
+        // replaced.
         ListFilter::All | ListFilter::Only(_) => 0,
     };
     let placeholder = placeholder_row();

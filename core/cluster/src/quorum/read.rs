@@ -11,37 +11,40 @@ use super::{
 };
 use crate::{effect::PeerError, task::Cx};
 
-/// The maximum number of attempts when a later version arrives between the answers and their repair. Each attempt fails
-/// only if the key was written meanwhile. So this is reached only if it is written faster than replicas get the writes.
+/// The maximum number of attempts when a later version arrives between the answers and their
+/// repair. Each attempt fails only if the key was written meanwhile. So this is reached only if it
+/// is written faster than replicas get the writes.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Asks a read quorum of `position` and merges the answers row by row. If replicas differ, the merged rows are first
-/// written back to a write quorum, so that no later read returns older data. An object row must stand then. If a later
-/// one has replaced it, the read starts again.
+/// Asks a read quorum of `position` and merges the answers row by row. If replicas differ, the
+/// merged rows are first written back to a write quorum, so that no later read returns older data.
+/// An object row must stand then. If a later one has replaced it, the read starts again.
 ///
-/// For an object, only one replica of the quorum sends its row at first, and the others a digest. If these differ, all
-/// are asked again.
+/// For an object, only one replica of the quorum sends its row at first, and the others a digest.
+/// If these differ, all are asked again.
 ///
-/// This requires that a write quorum has everything on which the answers agree, in every layout in force. So for rows
-/// that are written back, enough replicas are asked at once to prove that. Slow replicas are not waited for. This has
-/// two consequences:
-/// * With two copies, a read may return a row from one of them while the other is down. Until the row's writer gets its
-///   answer, later reads may miss that row.
+/// This requires that a write quorum has everything on which the answers agree, in every layout in
+/// force. So for rows that are written back, enough replicas are asked at once to prove that. Slow
+/// replicas are not waited for. This has two consequences:
+/// * With two copies, a read may return a row from one of them while the other is down. Until the
+///   row's writer gets its answer, later reads may miss that row.
 /// * During a layout change, recent writes are written back to the replicas that have not answered.
 ///
 /// For listings, see [`super::list_bucket()`]: their pages do not merge row by row.
 ///
 /// # Errors
-/// [`PeerError`] if too few replicas answer, or too few accept a repair; [`PeerError::Busy`] if others write too fast.
+/// [`PeerError`] if too few replicas answer, or too few accept a repair; [`PeerError::Busy`] if
+/// others write too fast.
 pub async fn read(cx: &Cx, position: Position, read: Read) -> Result<Answer, PeerError> {
     let need = cx.view().ring.replicas(position).read_quorum();
     let answer = read_and_repair(cx, position, read, need, &[]).await?;
     Ok(answer.expect("no guards, so none is refused"))
 }
 
-/// The same with a write quorum: a write quorum has the returned rows by then, although their writer may never have got
-/// an answer. For callers that acknowledge the rows in the writer's place. That holds only for the
-/// rows that a read writes back: those of a [`Read::Object`], and uploads.
+/// The same with a write quorum: a write quorum has the returned rows by then, although their
+/// writer may never have got an answer. For callers that acknowledge the rows in the writer's
+/// place. That holds only for the rows that a read writes back: those of a [`Read::Object`], and
+/// uploads.
 ///
 /// # Errors
 /// As [`read`]'s.
@@ -55,8 +58,8 @@ pub async fn read_from_write_quorum(
     Ok(answer.expect("no guards, so none is refused"))
 }
 
-/// [`read`], or [`read_from_write_quorum`] if `needs_write_quorum`, for callers that must not bring an object to replicas which
-/// refuse these `guards`. `None` if that would have been necessary.
+/// [`read`], or [`read_from_write_quorum`] if `needs_write_quorum`, for callers that must not bring
+/// an object to replicas which refuse these `guards`. `None` if that would have been necessary.
 ///
 /// # Errors
 /// As [`read`]'s.
@@ -89,8 +92,9 @@ pub async fn ask_read_quorum<T, F: Future<Output = Result<T, PeerError>>>(
     hedged_read_of_sets(cx, (replicas, replicas.read_quorum()), &[], call, |_, _| {}).await
 }
 
-/// The answer of one replica of `position`: this node, or else the nearest. Asks another one beside a slow one. Only for rows
-/// that never change, because the answer may be stale, and an absent row proves nothing.
+/// The answer of one replica of `position`: this node, or else the nearest. Asks another one beside
+/// a slow one. Only for rows that never change, because the answer may be stale, and an absent row
+/// proves nothing.
 ///
 /// # Errors
 /// The error of the first replica that answers.

@@ -33,8 +33,8 @@ pub(super) enum RepairOutcome {
     Done,
     /// A later version prevented the repair. The read starts again.
     Replaced,
-    /// The row is so old that the tombstone which replaced it may already be collected. The read starts again, with
-    /// [`CollectedCounts`].
+    /// The row is so old that the tombstone which replaced it may already be collected. The read
+    /// starts again, with [`CollectedCounts`].
     MaybeCollected,
     /// The replica that should supply the object has its row or payload damaged.
     SourceDamaged,
@@ -49,9 +49,10 @@ pub(super) struct RepairConditions<'a> {
     pub(super) collected: Option<&'a CollectedCounts>,
 }
 
-/// The number of tombstones that each replica had collected before a read began. A replica merges old rows of the read
-/// only if its number is unchanged, because a tombstone collected later may have kept such a row away. Tombstones
-/// collected earlier were on every replica, so the read would have found them instead of the row.
+/// The number of tombstones that each replica had collected before a read began. A replica merges
+/// old rows of the read only if its number is unchanged, because a tombstone collected later may
+/// have kept such a row away. Tombstones collected earlier were on every replica, so the read would
+/// have found them instead of the row.
 pub(super) struct CollectedCounts(Vec<(NodeId, Stored)>);
 
 impl CollectedCounts {
@@ -66,8 +67,8 @@ impl CollectedCounts {
     }
 }
 
-/// Reads from the replicas of `position` how many tombstones they have collected, until a write quorum of each set has
-/// answered.
+/// Reads from the replicas of `position` how many tombstones they have collected, until a write
+/// quorum of each set has answered.
 pub(super) async fn read_collected_counts(cx: &Cx, position: Position) -> CollectedCounts {
     let sets = cx.view().ring.write_sets(position);
     let read = Read::Get(vec![(Table::Meta, COLLECTED_COUNT_KEY.to_vec())]);
@@ -88,9 +89,9 @@ pub(super) async fn read_collected_counts(cx: &Cx, position: Position) -> Collec
     CollectedCounts(counts)
 }
 
-/// Writes the rows of `merged` in which `answers` differ back to a write quorum. All rows that were committed together
-/// go along, because a replica must not have only some of them. Rows of scans and listings are left to anti-entropy:
-/// their readers do not expect a page to be complete.
+/// Writes the rows of `merged` in which `answers` differ back to a write quorum. All rows that were
+/// committed together go along, because a replica must not have only some of them. Rows of scans
+/// and listings are left to anti-entropy: their readers do not expect a page to be complete.
 pub(super) async fn repair_sharded(
     cx: &Cx,
     position: Position,
@@ -296,25 +297,26 @@ pub(super) fn is_written_back(read: &Read) -> bool {
         || matches!(read, Read::Get(keys) if keys.iter().any(|(table, _)| is_repairable(*table)))
 }
 
-/// Tables whose rows a `Get` writes back. Object rows are excluded because they would need their payload, and rows of
-/// data because the replica that lacks them may have dropped them.
+/// Tables whose rows a `Get` writes back. Object rows are excluded because they would need their
+/// payload, and rows of data because the replica that lacks them may have dropped them.
 fn is_repairable(table: Table) -> bool {
     matches!(table, Table::Upload)
 }
 
-/// The time after which every replica has a row that it missed at first. Anti-entropy runs every ten minutes, and some
-/// runs may fail.
+/// The time after which every replica has a row that it missed at first. Anti-entropy runs every
+/// ten minutes, and some runs may fail.
 const ANTI_ENTROPY_DELAY: Duration = Duration::from_hours(1);
 
-/// Whether a row is so old that all replicas have it by now, including those of a layout that reads do not use yet. Its
-/// writer is done, and anti-entropy has run since. Clocks differ by less than the life of tombstones.
+/// Whether a row is so old that all replicas have it by now, including those of a layout that reads
+/// do not use yet. Its writer is done, and anti-entropy has run since. Clocks differ by less than
+/// the life of tombstones.
 fn is_fully_replicated(view: &View, changed: Stamp, now: Timestamp) -> bool {
     let compared = ANTI_ENTROPY_DELAY.max(view.config.tombstone_delay / 2);
     changed.wall().after(compared) < now
 }
 
-/// Whether the tombstone that replaced a version may already be collected. That takes a day, and clocks differ by less
-/// than half a day.
+/// Whether the tombstone that replaced a version may already be collected. That takes a day, and
+/// clocks differ by less than half a day.
 fn may_be_collected(view: &View, written: Timestamp, now: Timestamp) -> bool {
     written.after(view.config.tombstone_delay / 2) < now
 }
@@ -333,9 +335,10 @@ impl RowSource<'_> {
         Ok(check_answer(&read, self.cx.read(self.node, read.clone()).await?)?.into_object())
     }
 
-    /// An object row with everything that was committed together with it: the payload, the manifest of its parts, the
-    /// closed upload, and the intent that marks its data as named. Without the intent, the data would seem to belong to
-    /// a writer that is gone. Blocks are on a write quorum before the row that names them.
+    /// An object row with everything that was committed together with it: the payload, the manifest
+    /// of its parts, the closed upload, and the intent that marks its data as named. Without the
+    /// intent, the data would seem to belong to a writer that is gone. Blocks are on a write quorum
+    /// before the row that names them.
     async fn build_full_ops(
         &self,
         row_key: &[u8],
@@ -352,8 +355,8 @@ impl RowSource<'_> {
     }
 }
 
-/// The changes that write an object row with new attributes. Everything that was committed with the row goes along, because
-/// some replicas may lack it.
+/// The changes that write an object row with new attributes. Everything that was committed with the
+/// row goes along, because some replicas may lack it.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer, or a row does not decode.
@@ -417,8 +420,8 @@ fn mark_intent_done(position: Position, data: VersionId) -> Op {
     Op::merge(key::intent(position, data), &IntentRow::Done)
 }
 
-/// The changes for an object row on which replicas differ, with all rows that belong to it. None if no reader can see
-/// the difference.
+/// The changes for an object row on which replicas differ, with all rows that belong to it. None if
+/// no reader can see the difference.
 async fn plan_full_repair(
     source: &RowSource<'_>,
     row_key: &[u8],
@@ -479,7 +482,8 @@ async fn read_other_replicas(
     Some(answers)
 }
 
-/// If `op` completes an upload on other replicas: the changes for the resulting object, from a node that knows it.
+/// If `op` completes an upload on other replicas: the changes for the resulting object, from a node
+/// that knows it.
 async fn plan_upload_completion(
     cx: &Cx,
     position: Position,

@@ -17,7 +17,8 @@ pub(super) fn is_damaged_row_error(error: &PeerError) -> bool {
     matches!(error, PeerError::Store(StoreError::Damaged { .. }))
 }
 
-/// The answer to a scan, if all of its rows are sound. A damaged row may be newer than the other replicas' rows.
+/// The answer to a scan, if all of its rows are sound. A damaged row may be newer than the other
+/// replicas' rows.
 pub(super) fn check_intact(read: &Read, answer: Answer) -> Result<Answer, PeerError> {
     if let (Read::Scan { table, .. }, Answer::Rows(rows)) = (read, &answer)
         && let Some((row_key, _)) = rows.iter().find(|(_, value)| value.is_damaged())
@@ -28,8 +29,9 @@ pub(super) fn check_intact(read: &Read, answer: Answer) -> Result<Answer, PeerEr
     Ok(answer)
 }
 
-/// Gives nodes with a damaged row the rows of a read quorum of the others. Sound rows merge as usual. The read does not
-/// wait, because a damaged disk may also hang. After a failure, the next read and the repair of tables try again.
+/// Gives nodes with a damaged row the rows of a read quorum of the others. Sound rows merge as
+/// usual. The read does not wait, because a damaged disk may also hang. After a failure, the next
+/// read and the repair of tables try again.
 pub(super) fn restore_rows(cx: &Cx, nodes: &[NodeId], (read, merged): (&Read, &Answer)) {
     for node in nodes {
         if let Some(commit) = begin_restore(cx, *node, read, merged) {
@@ -38,8 +40,8 @@ pub(super) fn restore_rows(cx: &Cx, nodes: &[NodeId], (read, merged): (&Read, &A
     }
 }
 
-/// Restores rows of the own node from the others' answers, if it cannot answer itself because of a damaged row. Waits
-/// for the commit.
+/// Restores rows of the own node from the others' answers, if it cannot answer itself because of a
+/// damaged row. Waits for the commit.
 pub async fn restore_local_rows(cx: &Cx, read: &Read, merged: &Answer) {
     let answer = cx.read(cx.view().node, read.clone()).await;
     if answer.is_err_and(|error| is_damaged_row_error(&error))

@@ -1,7 +1,7 @@
 //! Blocks on slow lines: each crosses a line once.
 //!
-//! A writer sends a block over slow lines only as often as a write quorum needs. The other holders then get its rows,
-//! and fetch it. A second node gets it only if nothing moves to the first.
+//! A writer sends a block over slow lines only as often as a write quorum needs. The other holders
+//! then get its rows, and fetch it. A second node gets it only if nothing moves to the first.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -30,8 +30,8 @@ use crate::{
     view::{Peer, Replicas, View},
 };
 
-/// How long nothing may move on a slow line, in addition to its round trips: TCP's wait after a loss, and a disk's
-/// sync.
+/// How long nothing may move on a slow line, in addition to its round trips: TCP's wait after a
+/// loss, and a disk's sync.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -44,7 +44,8 @@ pub(super) fn is_large_block(view: &View, len: u32) -> bool {
     len > view.config.block_size / 4
 }
 
-/// A number that counts up with the blocks of an upload. Random ones would leave each line idle now and then.
+/// A number that counts up with the blocks of an upload. Random ones would leave each line idle now
+/// and then.
 fn count_turn(cx: &Cx, hash: Hash) -> u64 {
     match cx.transferred().received {
         0 => u64::from(hash.0[31]),
@@ -54,8 +55,8 @@ fn count_turn(cx: &Cx, hash: Hash) -> u64 {
     }
 }
 
-/// The same task with the present rates of its lines, if these have changed. An upload may outlast the measurements
-/// that it began with, but must keep its layouts.
+/// The same task with the present rates of its lines, if these have changed. An upload may outlast
+/// the measurements that it began with, but must keep its layouts.
 pub async fn refresh_line_rates(cx: &Cx) -> Option<Cx> {
     let view = cx.view();
     if view.peers.is_empty() {
@@ -102,7 +103,8 @@ pub struct UplinkFull;
 
 const UPLINK_BUSY: Reason = Reason("other uploads have the uplink");
 
-/// The turn for `len` bytes at `position`, after which `unread` bytes follow. `None` if its quorum needs no slow line.
+/// The turn for `len` bytes at `position`, after which `unread` bytes follow. `None` if its quorum
+/// needs no slow line.
 fn plan_turn(cx: &Cx, position: Position, len: usize, unread: Option<u64>) -> Option<UplinkTurn> {
     let view = cx.view();
     view.peers.values().find_map(|peer| peer.slow_rates.outgoing)?;
@@ -124,8 +126,8 @@ fn plan_turn(cx: &Cx, position: Position, len: usize, unread: Option<u64>) -> Op
     })
 }
 
-/// Waits until an upload that has not begun would soon get its turns. Its blocks are still unknown, so the `position` of
-/// its rows stands in for theirs.
+/// Waits until an upload that has not begun would soon get its turns. Its blocks are still unknown,
+/// so the `position` of its rows stands in for theirs.
 pub async fn wait_for_uplink(cx: &Cx, position: Position) {
     let block_size = cx.view().config.block_size;
     let unread = cx.count_unread();
@@ -146,8 +148,9 @@ pub async fn wait_for_uplink(cx: &Cx, position: Position) {
     }
 }
 
-/// Waits until an upload or a copy may store its next block, after which `unread` bytes follow. `None` if the block's
-/// quorum needs no slow line. Otherwise, call [`end_uplink_turn`] once the block is stored.
+/// Waits until an upload or a copy may store its next block, after which `unread` bytes follow.
+/// `None` if the block's quorum needs no slow line. Otherwise, call [`end_uplink_turn`] once the
+/// block is stored.
 ///
 /// # Errors
 /// Only for the first block of a request.
@@ -157,7 +160,8 @@ pub async fn take_uplink_turn(
     unread: Option<u64>,
     is_urgent: bool,
 ) -> Result<Option<UplinkTurn>, UplinkFull> {
-    // The blocks of jobs yield to those of requests, so a job with a turn would hold up the uploads.
+    // The blocks of jobs yield to those of requests, so a job with a turn would hold up the
+    // uploads.
     if !cx.serves_request() {
         return Ok(None);
     }
@@ -233,7 +237,8 @@ impl BlockDelivery<'_> {
     }
 }
 
-/// [`store_block`](super::store_block), where the holders in `spare` get the block only if the quorum needs them.
+/// [`store_block`](super::store_block), where the holders in `spare` get the block only if the
+/// quorum needs them.
 pub(super) async fn store_on_quorum(
     cx: &Cx,
     timer: &mut WriteTimer<'_>,

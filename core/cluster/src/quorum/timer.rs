@@ -1,11 +1,13 @@
-//! Limits how long a write to several replicas takes, because a replica may lose what it has acknowledged.
+//! Limits how long a write to several replicas takes, because a replica may lose what it has
+//! acknowledged.
 //!
-//! Suppose that C acknowledges a row, loses its database, and recovers from A and B. If A applied the row only then, the
-//! writer would count two copies, and there would be one. So all acknowledgements of a quorum arrive within
-//! [`ACK_LIFETIME`], and no recovery begins sooner than that after a start.
+//! Suppose that C acknowledges a row, loses its database, and recovers from A and B. If A applied
+//! the row only then, the writer would count two copies, and there would be one. So all
+//! acknowledgements of a quorum arrive within [`ACK_LIFETIME`], and no recovery begins sooner than
+//! that after a start.
 //!
-//! The only replica has no limit: its slow disk fails no write. Like a commit at another node, one that has timed out may
-//! still be applied.
+//! The only replica has no limit: its slow disk fails no write. Like a commit at another node, one
+//! that has timed out may still be applied.
 
 use std::time::Duration;
 
@@ -56,13 +58,14 @@ impl<'a> WriteTimer<'a> {
         Self { cx, own: &cx.view().node, deadline, is_block: false, first_peer_ack_at: None }
     }
 
-    /// Whether another node may have lost its rows and recovered since its acknowledgement. That may have spent the other
-    /// half of its lifetime on the way.
+    /// Whether another node may have lost its rows and recovered since its acknowledgement. That
+    /// may have spent the other half of its lifetime on the way.
     pub(super) fn has_expired_ack(&self) -> bool {
         self.first_peer_ack_at.is_some_and(|at| self.cx.now().mono.since(at) > ACK_LIFETIME / 2)
     }
 
-    /// [`PendingCalls::next`], with [`PeerError::TimedOut`] for an acknowledgement that is too late.
+    /// [`PendingCalls::next`], with [`PeerError::TimedOut`] for an acknowledgement that is too
+    /// late.
     pub(super) async fn wait_for_answer<K>(
         &mut self,
         pending: &mut PendingCalls<K, PendingCommit>,
@@ -88,7 +91,8 @@ impl<'a> WriteTimer<'a> {
         (key, answer)
     }
 
-    /// A replica restores its damaged row from the others, so a client should try again. A job skips the row instead.
+    /// A replica restores its damaged row from the others, so a client should try again. A job
+    /// skips the row instead.
     fn soften_damage(&self, error: PeerError) -> PeerError {
         let has_replicas = self.deadline.is_some();
         if has_replicas && is_damaged_row_error(&error) && self.cx.serves_request() {

@@ -1,7 +1,8 @@
 //! Finds the stamps of acknowledged rows that reads miss while a forced layout change lasts.
 //!
-//! A write reaches a quorum of each replica set in force. If the quorum in the set that reads use is then lost, only the other
-//! sets have the row. A writer whose clock is behind must still choose a later stamp, or the sync would undo its write.
+//! A write reaches a quorum of each replica set in force. If the quorum in the set that reads use
+//! is then lost, only the other sets have the row. A writer whose clock is behind must still choose
+//! a later stamp, or the sync would undo its write.
 
 use mews_base::{
     id::{NodeId, Position},
@@ -17,8 +18,8 @@ use super::{
 };
 use crate::{effect::PeerError, task::Cx};
 
-/// The latest stamp at each key among all replica sets in force. Outside a forced layout change, it asks no node and returns
-/// zeros, because a quorum read then finds each acknowledged row.
+/// The latest stamp at each key among all replica sets in force. Outside a forced layout change, it
+/// asks no node and returns zeros, because a quorum read then finds each acknowledged row.
 ///
 /// # Errors
 /// [`PeerError`] if so few replicas of a set answer that the write would fail too.
@@ -45,7 +46,8 @@ pub(super) async fn read_unsynced_stamps<R: Row>(
     Ok(stamps)
 }
 
-/// A stamp that a new row at this key must exceed, in addition to that of a quorum read. It is 0 outside a forced layout change.
+/// A stamp that a new row at this key must exceed, in addition to that of a quorum read. It is 0
+/// outside a forced layout change.
 ///
 /// # Errors
 /// [`PeerError`] if so few replicas of a set answer that the write would fail too.
@@ -58,7 +60,8 @@ pub async fn read_unsynced_stamp<R: Row>(
     Ok(read_unsynced_stamps(cx, position, &[row_key], stamp_of).await?[0])
 }
 
-/// The values on a read quorum of each set. Recovering replicas refuse reads but accept writes, so they cause no error.
+/// The values on a read quorum of each set. Recovering replicas refuse reads but accept writes, so
+/// they cause no error.
 async fn read_each_set(
     cx: &Cx,
     position: Position,

@@ -1,4 +1,5 @@
-//! The size of a bucket. Each node counts its own share of the bucket, and no node has to hold all of it.
+//! The size of a bucket. Each node counts its own share of the bucket, and no node has to hold all
+//! of it.
 
 use std::collections::BTreeMap;
 
@@ -87,8 +88,9 @@ impl<'a> Tally<'a> {
     }
 }
 
-/// Asks each connected holder about all of its buckets at once. Returns the first result of `conclude`, which sees the
-/// tallies after each answer; `None` once all holders have answered or failed.
+/// Asks each connected holder about all of its buckets at once. Returns the first result of
+/// `conclude`, which sees the tallies after each answer; `None` once all holders have answered or
+/// failed.
 async fn ask_holders(
     cx: &Cx,
     tallies: &mut [Tally<'_>],
@@ -123,8 +125,8 @@ async fn ask_holders(
     None
 }
 
-/// The contents of a bucket with these shards, from all nodes that hold any of it. Exact if all nodes answer
-/// and are in sync; otherwise it is off by the rows that some of them lack.
+/// The contents of a bucket with these shards, from all nodes that hold any of it. Exact if all
+/// nodes answer and are in sync; otherwise it is off by the rows that some of them lack.
 ///
 /// # Errors
 /// [`PeerError`] if no node answers.
@@ -154,11 +156,12 @@ pub async fn read_usages(cx: &Cx, buckets: &[BucketShards]) -> Result<Vec<Bucket
     Ok(usages)
 }
 
-/// The usage of these buckets together, or an upper bound of it that `fits`. Asks no other node about a bucket of which
-/// this node holds all shards.
+/// The usage of these buckets together, or an upper bound of it that `fits`. Asks no other node
+/// about a bucket of which this node holds all shards.
 ///
-/// The bound spares the wait for slow nodes. It is the unscaled sum of the answers, once each shard has a read quorum. An
-/// extrapolation would be no bound: it counts only a part of a large object whose holders are slow.
+/// The bound spares the wait for slow nodes. It is the unscaled sum of the answers, once each shard
+/// has a read quorum. An extrapolation would be no bound: it counts only a part of a large object
+/// whose holders are slow.
 ///
 /// # Errors
 /// As [`read_usages`]'s.
@@ -221,9 +224,9 @@ fn decode_counter(value: Option<Stored>) -> Result<CounterRow, PeerError> {
     Ok(table::decode_optional(Table::Counter, value)?.unwrap_or_default())
 }
 
-/// The total, from the counts of some nodes. A node that counts all shards is exact; of several, the greatest count
-/// wins, because the others lag behind. Otherwise, the total is extrapolated from the counted shards, as keys are
-/// distributed evenly.
+/// The total, from the counts of some nodes. A node that counts all shards is exact; of several,
+/// the greatest count wins, because the others lag behind. Otherwise, the total is extrapolated
+/// from the counted shards, as keys are distributed evenly.
 fn estimate_total(counts: &[NodeCounts], shards: usize) -> Option<BucketUsage> {
     let whole = counts.iter().filter(|counted| counted.shards == shards);
     let whole = whole.map(|counted| counted.row).reduce(|a, b| CounterRow {

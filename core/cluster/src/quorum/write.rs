@@ -12,15 +12,17 @@ use crate::{
 
 pub(super) type PendingCommit = Wait<Result<Outcome, PeerError>>;
 
-/// Applies a batch on a write quorum of `position`, in each layout in force. The other replicas get it too, in the
-/// background.
+/// Applies a batch on a write quorum of `position`, in each layout in force. The other replicas get
+/// it too, in the background.
 ///
-/// `Refused` means that a guard failed on some replica and that the batch has no quorum. Fewer replicas may still have
-/// applied it. If a quorum has applied the batch, a refusal elsewhere does not matter: anything that forbids the batch
-/// for good would have a quorum of its own, and the two would overlap.
+/// `Refused` means that a guard failed on some replica and that the batch has no quorum. Fewer
+/// replicas may still have applied it. If a quorum has applied the batch, a refusal elsewhere does
+/// not matter: anything that forbids the batch for good would have a quorum of its own, and the two
+/// would overlap.
 ///
 /// # Errors
-/// [`PeerError`] if too few replicas answer in time. Any of them may have applied the batch, or apply it later.
+/// [`PeerError`] if too few replicas answer in time. Any of them may have applied the batch, or
+/// apply it later.
 pub async fn write(cx: &Cx, position: Position, batch: Batch) -> Result<Outcome, PeerError> {
     let sets = cx.view().ring.write_sets(position);
     let timer = &mut WriteTimer::for_commit(cx, &sets);
@@ -42,7 +44,8 @@ pub async fn write_and_wait_for_all(
     write_until_decided(timer, &sets, &[], call, |_| false, &mut Vec::new()).await
 }
 
-/// Calls every node of `sets` and of `extra_nodes`. Those of `extra_nodes` do not count for quorums.
+/// Calls every node of `sets` and of `extra_nodes`. Those of `extra_nodes` do not count for
+/// quorums.
 pub(super) async fn write_to_sets(
     timer: &mut WriteTimer<'_>,
     sets: &[Replicas<'_>],
@@ -52,8 +55,8 @@ pub(super) async fn write_to_sets(
     write_until_decided(timer, sets, extra_nodes, call, |_| true, &mut Vec::new()).await
 }
 
-/// [`write_to_sets`], but then waits until the answers make the outcome clear (`is_decided`), or all nodes have answered.
-/// `answers` collects those of the nodes that have applied the batch.
+/// [`write_to_sets`], but then waits until the answers make the outcome clear (`is_decided`), or
+/// all nodes have answered. `answers` collects those of the nodes that have applied the batch.
 pub(super) fn write_until_decided(
     timer: &mut WriteTimer<'_>,
     sets: &[Replicas<'_>],
@@ -65,7 +68,8 @@ pub(super) fn write_until_decided(
     write_or_give_up(timer, sets, extra_nodes, call, is_decided, &[], answers)
 }
 
-/// [`write_until_decided`], but a refusal counts as soon as only `late_nodes` could still overrule it.
+/// [`write_until_decided`], but a refusal counts as soon as only `late_nodes` could still overrule
+/// it.
 pub(super) async fn write_or_give_up(
     timer: &mut WriteTimer<'_>,
     sets: &[Replicas<'_>],
@@ -99,7 +103,8 @@ pub(super) async fn write_or_give_up(
             Ok(Outcome::Refused { guard }) => {
                 refused.get_or_insert(guard);
             }
-            // It takes precedence over an absent node, because it lets a read go on without its repair.
+            // It takes precedence over an absent node, because it lets a read go on without its
+            // repair.
             Err(PeerError::MetadataFull) if failure == Some(PeerError::Unreachable) => {
                 failure = Some(PeerError::MetadataFull);
             }

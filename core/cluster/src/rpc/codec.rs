@@ -7,8 +7,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{Reply, Request};
 use crate::{cbor, effect::PeerError};
 
-/// The first byte of every head. A later format takes the next number; the wire's version handshake tells which ones
-/// the other side reads.
+/// The first byte of every head. A later format takes the next number; the wire's version handshake
+/// tells which ones the other side reads.
 pub const FORMAT: u8 = 1;
 
 pub fn encode_request(request: &Request, payload: Bytes) -> Message {
@@ -27,8 +27,8 @@ pub fn decode_reply(message: &Message) -> Result<Reply, PeerError> {
     decode_head(&message.head)
 }
 
-/// Whether a request is gossip, a probe or a meeting, which the node's state machine answers itself. Its first bytes tell: a map
-/// with one entry, and the entry's key.
+/// Whether a request is gossip, a probe or a meeting, which the node's state machine answers
+/// itself. Its first bytes tell: a map with one entry, and the entry's key.
 pub fn is_for_node(message: &Message) -> bool {
     matches!(message.head[..], [FORMAT, 0xa1, 0x61, b'm' | b'p' | b't', ..])
 }
@@ -39,8 +39,9 @@ fn encode_head<T: Serialize>(value: &T) -> Bytes {
     cbor::append_encoded(bytes, value).into()
 }
 
-/// The peer may lie about lengths in the head. The decoder reads piece by piece and never allocates for more than has
-/// arrived (4 KiB at a time for strings, at most 1 MiB ahead for lists, as serde bounds its size hints).
+/// The peer may lie about lengths in the head. The decoder reads piece by piece and never allocates
+/// for more than has arrived (4 KiB at a time for strings, at most 1 MiB ahead for lists, as serde
+/// bounds its size hints).
 fn decode_head<T: DeserializeOwned>(head: &[u8]) -> Result<T, PeerError> {
     let malformed = |reason: &dyn std::fmt::Display| {
         log::warn!("invalid message from a peer: {reason}");

@@ -1,9 +1,10 @@
-//! Messages between nodes: an effect at another node becomes a [`Request`], and the [`Reply`] becomes its completion.
+//! Messages between nodes: an effect at another node becomes a [`Request`], and the [`Reply`]
+//! becomes its completion.
 //!
-//! A message's head is one format byte and then CBOR. A block travels as the payload, in its stored form, and is
-//! verified against its hash on arrival. Requests about rows carry the sender's layout version. A replica that has left
-//! that version behind refuses them. So a sender that missed a layout change cannot write to replicas that nobody reads
-//! any more.
+//! A message's head is one format byte and then CBOR. A block travels as the payload, in its stored
+//! form, and is verified against its hash on arrival. Requests about rows carry the sender's layout
+//! version. A replica that has left that version behind refuses them. So a sender that missed a
+//! layout change cannot write to replicas that nobody reads any more.
 
 mod codec;
 #[cfg(test)]
@@ -36,25 +37,27 @@ use crate::{
 
 pub use codec::{decode_reply, decode_request, encode_reply, encode_request, is_for_node};
 
-/// Receives the reply to a served request when its task is done. A task that ends without a reply has panicked.
+/// Receives the reply to a served request when its task is done. A task that ends without a reply
+/// has panicked.
 pub type ReplySlot = Arc<OnceLock<Message>>;
 
 /// Timeout of requests without a block.
 pub const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Timeout of a client's reads and commits while blocks move on their connection. When a line drops from 50 to 1 Mbit/s,
-/// the bytes that TCP has already taken need longer than [`RPC_TIMEOUT`].
+/// Timeout of a client's reads and commits while blocks move on their connection. When a line drops
+/// from 50 to 1 Mbit/s, the bytes that TCP has already taken need longer than [`RPC_TIMEOUT`].
 pub const RPC_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
-/// How long after the beginning of a write an acknowledgement counts for its quorum, also that of the own node. No recovery
-/// begins sooner after a start, so none can miss a write that the node has acknowledged before it lost its rows.
+/// How long after the beginning of a write an acknowledgement counts for its quorum, also that of
+/// the own node. No recovery begins sooner after a start, so none can miss a write that the node
+/// has acknowledged before it lost its rows.
 pub const ACK_LIFETIME: Duration = RPC_TIMEOUT_MAX;
 
 // Replicas remember replaced versions for longer than `quorum::latest_write` trusts their answers.
 const _: () = assert!(RPC_TIMEOUT.as_secs() < VERSION_RETENTION.as_secs());
 
-/// How long a request with a block may make no progress. The rows that go with a block rely on no time limit: a late
-/// one finds its data dropped, or has a guard.
+/// How long a request with a block may make no progress. The rows that go with a block rely on no
+/// time limit: a late one finds its data dropped, or has a guard.
 pub const BLOCK_STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,8 +68,8 @@ pub enum Request {
         /// The newest layout that the sender knows.
         #[serde(rename = "l")]
         layout: u64,
-        /// The layout that the sender reads by: all its storage nodes have vouched for their data, as far as the sender
-        /// knows. 0 if there is none.
+        /// The layout that the sender reads by: all its storage nodes have vouched for their data,
+        /// as far as the sender knows. 0 if there is none.
         #[serde(rename = "v", default)]
         vouched: u64,
         #[serde(rename = "r")]
@@ -94,7 +97,8 @@ pub enum Request {
         layout: u64,
         #[serde(rename = "b")]
         batch: Batch,
-        /// As in [`Request::Read`], if the batch has a claim: only a node that has not lost its promises may answer it.
+        /// As in [`Request::Read`], if the batch has a claim: only a node that has not lost its
+        /// promises may answer it.
         #[serde(rename = "v", default, skip_serializing_if = "Option::is_none")]
         vouched: Option<u64>,
         /// The client's request that caused this one, if any.
@@ -164,8 +168,8 @@ pub enum Request {
 }
 
 impl Request {
-    /// The client's request that caused this one, if any: its id is in the log lines, and a client waits for the
-    /// answer.
+    /// The client's request that caused this one, if any: its id is in the log lines, and a client
+    /// waits for the answer.
     pub fn request_id(&self) -> Option<RequestId> {
         match self {
             Self::Read { request, .. }
@@ -269,7 +273,8 @@ pub enum Reply {
 pub struct Origin {
     /// The newest layout in the task's view.
     pub layout: u64,
-    /// The layout that the task reads by, if all its storage nodes have vouched for their data; otherwise 0.
+    /// The layout that the task reads by, if all its storage nodes have vouched for their data;
+    /// otherwise 0.
     pub vouched: u64,
     /// The number of the view, as this node counts them.
     pub epoch: u64,
@@ -279,7 +284,8 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The origin of a task that uses this ring. All storage nodes of the ring have vouched for their data.
+    /// The origin of a task that uses this ring. All storage nodes of the ring have vouched for
+    /// their data.
     pub fn from_ring(ring: &Ring) -> Self {
         Self { layout: ring.version(), vouched: ring.read_version(), ..Self::default() }
     }
@@ -293,8 +299,8 @@ pub struct Call {
     /// The timeout of the answer.
     pub timeout: RequestTimeout,
     pub message: Message,
-    /// The bytes of memory that the call occupies until its answer. A compressed block keeps the buffer of its plain
-    /// bytes reserved.
+    /// The bytes of memory that the call occupies until its answer. A compressed block keeps the
+    /// buffer of its plain bytes reserved.
     pub memory: usize,
     /// The kind of answer to expect.
     pub expected: ExpectedReply,
@@ -399,7 +405,8 @@ pub fn build_call(to: NodeId, effect: PeerEffect, origin: Origin) -> Call {
     Call { to, priority, timeout, message, memory, expected, is_movable: blocks && !has_outcome }
 }
 
-/// Converts an answer to the completion of its effect. Verifies a block, which takes a millisecond for each MiB.
+/// Converts an answer to the completion of its effect. Verifies a block, which takes a millisecond
+/// for each MiB.
 pub fn to_completion(expect: ExpectedReply, answer: Result<Message, PeerError>) -> Completion {
     let reply = answer.and_then(|message| Ok((decode_reply(&message)?, message.payload)));
     match (expect, reply) {

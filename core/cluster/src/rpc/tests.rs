@@ -150,7 +150,8 @@ fn sample_replies() -> BTreeMap<&'static str, Reply> {
     ])
 }
 
-/// Nodes of neighbouring releases talk to each other, so the messages on file must decode to the same values for ever.
+/// Nodes of neighbouring releases talk to each other, so the messages on file must decode to the
+/// same values for ever.
 #[test]
 fn message_encodings_match_the_golden_file() {
     let mut samples = mews_golden::EncodingSamples::load("testdata/encodings/messages-1.txt");

@@ -149,8 +149,8 @@ impl Cx {
         with_context(|a| !a.origin.background)
     }
 
-    /// Reports that the client got an internal error or a truncated answer because of the store. The node's health
-    /// counts it.
+    /// Reports that the client got an internal error or a truncated answer because of the store.
+    /// The node's health counts it.
     pub fn record_failure(&self) {
         with_context(|a| a.failed = true);
     }
@@ -242,7 +242,8 @@ impl Cx {
         CommandWait::new(self.issue(Effect::Local(LocalEffect::Control(AnyCommand::new(command)))))
     }
 
-    /// The same task with the node's newest view, for a request that from now on only reads an object's data: see [`Renew`].
+    /// The same task with the node's newest view, for a request that from now on only reads an
+    /// object's data: see [`Renew`].
     pub async fn renew_view(&self) -> Self {
         let origin = with_context(|a| a.origin);
         let (view, origin) = self.ask(Renew(origin)).await;
@@ -282,7 +283,8 @@ impl Cx {
         self.emit(Effect::Client(ClientEffect::Open(Box::new(body))));
     }
 
-    /// The bytes of the request's body that are still to come, if the client has declared its length.
+    /// The bytes of the request's body that are still to come, if the client has declared its
+    /// length.
     pub fn count_unread(&self) -> Option<u64> {
         with_context(|a| Some(a.body_len?.saturating_sub(a.transferred.received)))
     }
@@ -310,7 +312,8 @@ impl Cx {
         with_context(|a| a.advanced_at = Some(a.now.mono));
     }
 
-    /// Resolves when the last [advance](Cx::record_advance) is at most this old. Poll it after the future that advances.
+    /// Resolves when the last [advance](Cx::record_advance) is at most this old. Poll it after the
+    /// future that advances.
     pub async fn wait_for_advance(&self, age_max: Duration) {
         let is_recent =
             || with_context(|a| a.advanced_at.is_some_and(|at| a.now.mono.since(at) <= age_max));
@@ -322,7 +325,8 @@ impl Cx {
         with_context(|a| a.early_head = Some(Box::new(head)));
     }
 
-    /// Resolves when a head was offered; otherwise never. Poll it after the future that offers the head.
+    /// Resolves when a head was offered; otherwise never. Poll it after the future that offers the
+    /// head.
     pub async fn wait_for_early_head(&self) -> ResponseHead {
         *poll_fn(|_| with_context(|a| a.early_head.take()).map_or(Poll::Pending, Poll::Ready)).await
     }

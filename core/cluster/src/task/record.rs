@@ -91,7 +91,8 @@ impl Cx {
 }
 
 impl Task {
-    /// After the end of a client's request: its entry for [`Node::record_request`](crate::node::Node::record_request).
+    /// After the end of a client's request: its entry for
+    /// [`Node::record_request`](crate::node::Node::record_request).
     pub fn take_trace_entry(&mut self) -> Option<TraceEntry> {
         let context = self.context_mut();
         Some(TraceEntry {

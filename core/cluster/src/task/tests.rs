@@ -139,7 +139,8 @@ fn tasks_may_move_between_threads() {
     is_send::<Task>();
 }
 
-/// Runs a task with reads of these durations, in the foreground or background. Returns its reports of waits.
+/// Runs a task with reads of these durations, in the foreground or background. Returns its reports
+/// of waits.
 fn collect_wait_reports(serves: bool, reads: &[u64]) -> Vec<(u64, Waits)> {
     let count = reads.len();
     let mut task = Task::new("test", Seed::new([0; 32]), single_view(), |cx| async move {

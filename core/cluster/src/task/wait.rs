@@ -104,8 +104,8 @@ impl<T> Wait<T> {
         Self { id, done: false, _answer: PhantomData }
     }
 
-    /// Lets the effect continue in the background, even after the task's end: a write that has its quorum still goes to
-    /// the other replicas.
+    /// Lets the effect continue in the background, even after the task's end: a write that has its
+    /// quorum still goes to the other replicas.
     pub fn detach(mut self) {
         self.done = true;
         with_context(|a| a.pending.remove(&self.id));

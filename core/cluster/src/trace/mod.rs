@@ -1,8 +1,9 @@
-//! The trace of a node: its recent requests, and the traffic of each access key. It is only in memory, and no decision
-//! depends on it.
+//! The trace of a node: its recent requests, and the traffic of each access key. It is only in
+//! memory, and no decision depends on it.
 //!
-//! **Invariant:** successes, failures and traffic each have their own part of 1 MiB. Failures are grouped by access
-//! key and cause, and only the largest group loses entries. So a flood displaces no rarer failure.
+//! **Invariant:** successes, failures and traffic each have their own part of 1 MiB. Failures are
+//! grouped by access key and cause, and only the largest group loses entries. So a flood displaces
+//! no rarer failure.
 
 #[cfg(test)]
 mod tests;
@@ -62,7 +63,8 @@ pub struct RequestOutcome {
     pub status: u16,
 }
 
-/// A request that has ended. Its texts are moved from the task, so a success copies and formats nothing.
+/// A request that has ended. Its texts are moved from the task, so a success copies and formats
+/// nothing.
 #[derive(Clone, Debug)]
 pub struct TraceEntry {
     pub ended: Now,
@@ -88,7 +90,8 @@ impl TraceEntry {
         }
     }
 
-    /// Names the reason for which the host has cut the request. Its task takes every cut for a fault of the client.
+    /// Names the reason for which the host has cut the request. Its task takes every cut for a
+    /// fault of the client.
     pub fn record_cut(&mut self, cut: Reject) {
         self.facts.failure = Some(RequestFailure::with_reason(cut.code(), cut.reason));
     }
@@ -238,7 +241,8 @@ pub struct Trace {
 
 impl Trace {
     pub fn new(boot: u64, now: Now) -> Self {
-        // A restored node repeats the number of a start, and a machine without a clock repeats its time.
+        // A restored node repeats the number of a start, and a machine without a clock repeats its
+        // time.
         Self {
             end: TracePosition { run: boot.rotate_right(16) ^ now.wall.0, number: 0 },
             successes: Pool::default(),

@@ -23,7 +23,8 @@ pub struct KeyCounts {
 pub struct KeyTraffic {
     /// By access key ID.
     pub keys: BTreeMap<Box<str>, KeyCounts>,
-    /// An absent key has signed no request after this instant. Not a date, because the clock may be wrong at the start.
+    /// An absent key has signed no request after this instant. Not a date, because the clock may be
+    /// wrong at the start.
     pub complete_since: Instant,
     bytes: usize,
 }

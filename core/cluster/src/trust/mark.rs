@@ -1,5 +1,5 @@
-//! The mark of a ban: enough to keep a thief out after the loss of the keyring. It has no secret, so it can be on each
-//! disk of a node, and in its snapshots.
+//! The mark of a ban: enough to keep a thief out after the loss of the keyring. It has no secret,
+//! so it can be on each disk of a node, and in its snapshots.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,8 @@ impl BanMark {
         })
     }
 
-    /// The latest of the saved marks whose ban the keyring has lost. A new `rpc_secret` voids those of a node without a ban.
+    /// The latest of the saved marks whose ban the keyring has lost. A new `rpc_secret` voids those
+    /// of a node without a ban.
     pub fn find_lost(saved: &[Vec<u8>], file: &KeyringFile, rpc_secret: Secret) -> Option<Self> {
         let secret = if file.keyring.ban.is_some() { file.first_secret } else { rpc_secret };
         // The node replaces a damaged one.

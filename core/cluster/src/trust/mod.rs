@@ -1,5 +1,5 @@
-//! Who belongs to the cluster: invitations, bans, and the secrets that change with them. `architecture/trust.md` has the
-//! protocol.
+//! Who belongs to the cluster: invitations, bans, and the secrets that change with them.
+//! `architecture/trust.md` has the protocol.
 
 mod invitation;
 mod keyring;
@@ -40,11 +40,13 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// The contents of [`StateFile::Keyring`](crate::node::StateFile::Keyring). Peers get only the keyring itself.
+/// The contents of [`StateFile::Keyring`](crate::node::StateFile::Keyring). Peers get only the
+/// keyring itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyringFile {
     pub keyring: Keyring,
-    /// The `rpc_secret` before the first ban, for handshakes with members that lack the present secret.
+    /// The `rpc_secret` before the first ban, for handshakes with members that lack the present
+    /// secret.
     pub first_secret: Secret,
     pub invitations: Vec<Invitation>,
     /// The address in this node's latest invitation for other machines, or of `join --address`.
@@ -56,10 +58,12 @@ pub struct KeyringFile {
     pub name: Option<String>,
     /// The node that has invited this one, with its address.
     pub inviter: Option<(NodeId, String)>,
-    /// The nodes whose rival bans a start has found. This node obeys nobody until the operator's ban, or a join.
+    /// The nodes whose rival bans a start has found. This node obeys nobody until the operator's
+    /// ban, or a join.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub rivals: BTreeSet<NodeId>,
-    /// The fingerprints of the shares that a join has dropped, so that no [`BanMark`] brings their ban back.
+    /// The fingerprints of the shares that a join has dropped, so that no [`BanMark`] brings their
+    /// ban back.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub given_up: BTreeSet<Hash>,
 }
@@ -91,7 +95,8 @@ impl KeyringFile {
         decode_file(bytes)
     }
 
-    /// Takes the ban of the cluster that this node joins. The operator has chosen that cluster, so a rival ban yields.
+    /// Takes the ban of the cluster that this node joins. The operator has chosen that cluster, so
+    /// a rival ban yields.
     pub fn accept_welcome(&mut self, token: &JoinToken, welcome: &Welcome) {
         let own = std::mem::replace(&mut self.keyring, welcome.keyring.clone());
         self.keyring.add_keys_of(&own);

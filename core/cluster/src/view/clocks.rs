@@ -9,15 +9,16 @@ use mews_base::{
 
 use super::{AgreedTime, CorrectedTime, LatestTime, MedianTime, View};
 
-/// A node whose clock is further ahead of the majority cannot tell who is wrong. Its deletions would also get dates
-/// that are too early by this much.
+/// A node whose clock is further ahead of the majority cannot tell who is wrong. Its deletions
+/// would also get dates that are too early by this much.
 const CLOCK_LEAD_MAX: Duration = Duration::from_hours(1);
 
-/// The only storage node doubts its clock if that is further from its [trusted](View::trusted_clock) one.
+/// The only storage node doubts its clock if that is further from its
+/// [trusted](View::trusted_clock) one.
 pub const CLOCK_JUMP_MAX: Duration = Duration::from_hours(24);
 
-/// The wall clock of another node. It is continued by this node's monotonic clock, so a jump of this node's wall clock
-/// does not move it.
+/// The wall clock of another node. It is continued by this node's monotonic clock, so a jump of
+/// this node's wall clock does not move it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerClock {
     /// Its time at the origin of the monotonic clock.
@@ -40,8 +41,9 @@ impl PeerClock {
 }
 
 impl View {
-    /// `None` if the majority's time is long ago by this node's clock, or if too few clocks are known: a node that is down
-    /// agrees to nothing. Also `None` while the only storage node doubts its clock.
+    /// `None` if the majority's time is long ago by this node's clock, or if too few clocks are
+    /// known: a node that is down agrees to nothing. Also `None` while the only storage node doubts
+    /// its clock.
     pub fn agreed_time(&self, now: Now) -> Option<AgreedTime> {
         let storage = &self.ring.writes.last()?.storage.nodes;
         let has_jumped =
@@ -79,8 +81,9 @@ impl View {
         CorrectedTime(self.median_time(now).0.max(trusted.unwrap_or_default()))
     }
 
-    /// The `date` for an object row with this new stamp: the present time if the stamp is far ahead of it. A clock that is
-    /// itself behind must not make an object old, so the clocks of most nodes count too.
+    /// The `date` for an object row with this new stamp: the present time if the stamp is far ahead
+    /// of it. A clock that is itself behind must not make an object old, so the clocks of most
+    /// nodes count too.
     pub fn choose_date(&self, stamp: Stamp, now: Now) -> Option<Timestamp> {
         if !stamp.wall().is_ahead_of(now.wall) {
             return None;
@@ -89,7 +92,8 @@ impl View {
             .filter(|date| stamp.wall().is_ahead_of(*date) && date.is_set())
     }
 
-    /// Whether to keep waiting for a time in a shared row: [`Timestamp::is_pending`], by [`Self::latest_time`].
+    /// Whether to keep waiting for a time in a shared row: [`Timestamp::is_pending`], by
+    /// [`Self::latest_time`].
     pub fn is_pending(&self, time: Timestamp, now: Now, wait_max: Duration) -> bool {
         now.wall < time && !time.is_ahead_of(self.latest_time(now).0.after(wait_max))
     }
@@ -99,7 +103,8 @@ impl View {
         LatestTime(others.fold(now.wall, Timestamp::max))
     }
 
-    /// Whether the clocks of half of the nodes that are up are still unknown, a moment after a start.
+    /// Whether the clocks of half of the nodes that are up are still unknown, a moment after a
+    /// start.
     pub fn lacks_clocks(&self) -> bool {
         let up = || self.peers.values().filter(|peer| peer.up);
         let unknown = up().filter(|peer| peer.clock.is_none()).count();

@@ -20,13 +20,14 @@ pub struct Tuning {
     pub daily_snapshot: bool,
     /// The number of other snapshots to keep. With 0, there is no daily one either.
     pub snapshots_kept: u32,
-    /// How long after a daily snapshot the blocks of deleted data stay on disk. The newest one holds them for as
-    /// long as it is the newest, unless this is zero.
+    /// How long after a daily snapshot the blocks of deleted data stay on disk. The newest one
+    /// holds them for as long as it is the newest, unless this is zero.
     pub snapshot_hold: Duration,
-    /// The operator has chosen that duration, so it applies to the [other snapshots](Self::firm_hold) too.
+    /// The operator has chosen that duration, so it applies to the [other
+    /// snapshots](Self::firm_hold) too.
     pub is_hold_set: bool,
-    /// The highest percentage of blocks that may be orphans for their quarantine or deletion. Above it, the database is probably the
-    /// wrong one.
+    /// The highest percentage of blocks that may be orphans for their quarantine or deletion. Above
+    /// it, the database is probably the wrong one.
     pub orphans_max: u8,
     /// The bytes per second that this node may send in blocks of background jobs.
     pub background_rate: Option<u64>,
@@ -39,13 +40,15 @@ pub struct Tuning {
 }
 
 impl Tuning {
-    /// The duration of the holds that never yield. Their default is shorter, because they can fill a disk.
+    /// The duration of the holds that never yield. Their default is shorter, because they can fill
+    /// a disk.
     pub fn firm_hold(self) -> Duration {
         const DEFAULT: Duration = Duration::from_hours(3 * 24);
         if self.is_hold_set { self.snapshot_hold } else { self.snapshot_hold.min(DEFAULT) }
     }
 
-    /// How long the trash keeps a deletion: as long as the daily holds do at least. `None` if the settings turn it off.
+    /// How long the trash keeps a deletion: as long as the daily holds do at least. `None` if the
+    /// settings turn it off.
     pub fn trash_lifetime(self) -> Option<Duration> {
         const DAY: Duration = Duration::from_hours(24);
         if !self.daily_snapshot || self.snapshots_kept == 0 || self.snapshot_hold <= DAY {
@@ -78,7 +81,8 @@ impl Default for Tuning {
 /// The configuration of websites.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WebConfig {
-    /// `bucket.ROOT_DOMAIN` in a Host header selects a bucket's website. Lower case, without a leading dot.
+    /// `bucket.ROOT_DOMAIN` in a Host header selects a bucket's website. Lower case, without a
+    /// leading dot.
     pub root_domain: Option<String>,
     /// The default index document of a website.
     pub index: String,
@@ -134,9 +138,11 @@ impl Default for Resharding {
 /// The sizes of the steps of anti-entropy: see `job::sync`. Only the simulator changes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SyncLimits {
-    /// A range with at most this many rows is not split further: their keys and hashes take a few KiB.
+    /// A range with at most this many rows is not split further: their keys and hashes take a few
+    /// KiB.
     pub leaf_rows: u64,
-    /// Hashes or payloads per question: some 256 KiB of hashes with keys of 1 KiB, usually a tenth of that.
+    /// Hashes or payloads per question: some 256 KiB of hashes with keys of 1 KiB, usually a tenth
+    /// of that.
     pub page_rows: usize,
     /// The memory for rows that wait for their payloads: some 70,000 rows.
     pub waiting_bytes: usize,
@@ -192,8 +198,8 @@ pub struct Config {
     /// `None` only in the simulator, where most runs have no moves.
     pub resharding: Option<Resharding>,
     pub sync: SyncLimits,
-    /// How long replaced or deleted data stays listed, for reads in flight. After that, its blocks stay on disk for the
-    /// same time.
+    /// How long replaced or deleted data stays listed, for reads in flight. After that, its blocks
+    /// stay on disk for the same time.
     pub block_delay: Duration,
     /// How long closed uploads and tombstones are kept.
     pub tombstone_delay: Duration,
@@ -207,7 +213,8 @@ pub struct Config {
     pub has_snapshots_dir: bool,
     /// The replication factor of a cluster's first layout. Later, each layout has its own.
     pub replication_factor: u16,
-    /// Whether changes are synced to disk before they are acknowledged, instead of only handed to the operating system.
+    /// Whether changes are synced to disk before they are acknowledged, instead of only handed to
+    /// the operating system.
     pub metadata_fsync: bool,
     /// The time without a new part after which an unfinished upload is aborted, if ever.
     pub upload_idle_max: Option<Duration>,
@@ -215,8 +222,8 @@ pub struct Config {
     pub retention_days_max: Option<u32>,
     /// Whether requests without a signature can be allowed.
     pub allow_public_access: bool,
-    /// The proxies whose `X-Forwarded-*` fields are believed; `None` if the configuration does not say whether there
-    /// are any.
+    /// The proxies whose `X-Forwarded-*` fields are believed; `None` if the configuration does not
+    /// say whether there are any.
     pub trusted_proxies: Option<Vec<IpNet>>,
     /// The cluster's keys for encrypted objects: the first encrypts, all decrypt.
     pub encryption_keys: Vec<EncryptionKey>,

@@ -29,17 +29,17 @@ impl Replicas<'_> {
         self.mode.quorums(self.nodes.len(), self.original_len).read
     }
 
-    /// The number of replicas to ask so that one of them knows each write that a write quorum knows. A replica needs it
-    /// before it vouches for its data. Weaker consistency modes do not lower it: they concern single answers, while all
-    /// later answers build on this one. If writes have no quorum either, a majority is the best that does not wait for
-    /// all replicas.
+    /// The number of replicas to ask so that one of them knows each write that a write quorum
+    /// knows. A replica needs it before it vouches for its data. Weaker consistency modes do not
+    /// lower it: they concern single answers, while all later answers build on this one. If writes
+    /// have no quorum either, a majority is the best that does not wait for all replicas.
     pub fn sync_quorum(&self) -> usize {
         Consistency::Consistent.quorums(self.nodes.len(), self.original_len).read
     }
 
-    /// The number of equal answers which prove that a write quorum has what they agree on. With an even number of
-    /// replicas, it is one more than a read quorum. In modes where reads may miss writes, it is no larger than a read
-    /// quorum.
+    /// The number of equal answers which prove that a write quorum has what they agree on. With an
+    /// even number of replicas, it is one more than a read quorum. In modes where reads may miss
+    /// writes, it is no larger than a read quorum.
     pub fn proof_quorum(&self) -> usize {
         match self.mode {
             Consistency::Consistent => self.write_quorum(),
@@ -85,9 +85,9 @@ pub struct Quorums {
 impl Consistency {
     /// The quorums among the `left` replicas of the `before`; the others are permanently lost.
     ///
-    /// The lost ones may have acknowledged a write together with the fewest others that make a quorum. So a read asks
-    /// as many replicas as before, or all that are left, and finds each such write. A write quorum is no smaller,
-    /// because its callers rely on the same property.
+    /// The lost ones may have acknowledged a write together with the fewest others that make a
+    /// quorum. So a read asks as many replicas as before, or all that are left, and finds each such
+    /// write. A write quorum is no smaller, because its callers rely on the same property.
     pub fn quorums(self, left: usize, before: usize) -> Quorums {
         let read = before.div_ceil(2).min(left);
         let one = left.min(1);

@@ -1,4 +1,5 @@
-//! The nodes that hold each partition of one layout, nearest first, and their stand-ins after a loss.
+//! The nodes that hold each partition of one layout, nearest first, and their stand-ins after a
+//! loss.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -74,8 +75,8 @@ impl ReplicaSets {
         Self { sets, set_indices: Arc::clone(&self.set_indices), storage, ..*self }
     }
 
-    /// The same sets without lost nodes. If a set has no members left, there is nothing to read, and the replicas of
-    /// the `newest` layout take over.
+    /// The same sets without lost nodes. If a set has no members left, there is nothing to read,
+    /// and the replicas of the `newest` layout take over.
     pub(super) fn without_lost(
         &self,
         newest: &Self,

@@ -11,8 +11,8 @@ use super::{Consistency, Ring, collect_distinct};
 pub struct Site {
     /// Includes the node itself, if it stores anything.
     pub nodes: Vec<NodeId>,
-    /// Whether another zone has a write quorum of a partition, but not all its copies: a primary zone, or the other one of
-    /// two zones. Otherwise, the site consists of all storage nodes.
+    /// Whether another zone has a write quorum of a partition, but not all its copies: a primary
+    /// zone, or the other one of two zones. Otherwise, the site consists of all storage nodes.
     pub may_lag: bool,
 }
 

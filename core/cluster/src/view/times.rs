@@ -1,7 +1,8 @@
 //! One type for each way to ask for the time, so that code can require the right one.
 //!
-//! Only a [`View`](super::View) or a task's [`Cx`](crate::task::Cx) makes these values. None converts into another, and none
-//! compares with a [`Timestamp`]. Each has a method for the question that it can answer:
+//! Only a [`View`](super::View) or a task's [`Cx`](crate::task::Cx) makes these values. None
+//! converts into another, and none compares with a [`Timestamp`]. Each has a method for the
+//! question that it can answer:
 //!
 //! ```
 //! # use mews_base::time::Timestamp;
@@ -29,8 +30,9 @@ use std::time::Duration;
 
 use mews_base::time::{Now, Timestamp};
 
-/// This node's own clock, which may be wrong. It suits waits that the same clock has begun, such as those of the queue, and
-/// deletions for which each holder also asks its own clock, such as those of tombstones.
+/// This node's own clock, which may be wrong. It suits waits that the same clock has begun, such as
+/// those of the queue, and deletions for which each holder also asks its own clock, such as those
+/// of tombstones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnTime(Timestamp);
 
@@ -50,8 +52,9 @@ impl OwnTime {
     }
 }
 
-/// The latest time that the clocks of this node and of a majority of the storage nodes have reached. It decides whether data
-/// is old enough to delete, so one wrong clock deletes nothing early.
+/// The latest time that the clocks of this node and of a majority of the storage nodes have
+/// reached. It decides whether data is old enough to delete, so one wrong clock deletes nothing
+/// early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AgreedTime(pub(super) Timestamp);
 
@@ -71,8 +74,8 @@ impl AgreedTime {
     }
 }
 
-/// The present time for a date that begins a delay before a deletion. It is later than this node's clock if that is behind,
-/// because the delay would otherwise end with the correction of the clock.
+/// The present time for a date that begins a delay before a deletion. It is later than this node's
+/// clock if that is behind, because the delay would otherwise end with the correction of the clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CorrectedTime(pub(super) Timestamp);
 
@@ -88,13 +91,15 @@ impl CorrectedTime {
     }
 }
 
-/// The time by the clocks of most running nodes, or by this node's own, whichever is later. It decides whether a row is so old
-/// that its tombstone may have been collected, and dates the evidence for that.
+/// The time by the clocks of most running nodes, or by this node's own, whichever is later. It
+/// decides whether a row is so old that its tombstone may have been collected, and dates the
+/// evidence for that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MedianTime(pub(super) Timestamp);
 
 impl MedianTime {
-    /// Whether most nodes may have reached this time. That is no permission to delete: one fast clock is enough for it.
+    /// Whether most nodes may have reached this time. That is no permission to delete: one fast
+    /// clock is enough for it.
     pub fn may_have_reached(self, time: Timestamp) -> bool {
         time <= self.0
     }
@@ -105,13 +110,14 @@ impl MedianTime {
     }
 }
 
-/// The time of the fastest clock among the running nodes. It only tells which dates in shared rows are wrong.
+/// The time of the fastest clock among the running nodes. It only tells which dates in shared rows
+/// are wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LatestTime(pub(super) Timestamp);
 
 impl LatestTime {
-    /// Whether this date is from a clock that has been corrected since. Nodes must not overrule any other date, or two of them
-    /// would do so in turn.
+    /// Whether this date is from a clock that has been corrected since. Nodes must not overrule any
+    /// other date, or two of them would do so in turn.
     pub fn is_misdated(self, date: Timestamp) -> bool {
         date.is_ahead_of(self.0)
     }

@@ -7,7 +7,8 @@ use mews_base::time::Instant;
 /// 8 kbit/s, in bytes per second.
 const STALL_RATE: u64 = 1000;
 
-/// Outlasts a hiccup of Wi-Fi or DSL. Also, TCP may leave one connection of a crowded line silent for seconds.
+/// Outlasts a hiccup of Wi-Fi or DSL. Also, TCP may leave one connection of a crowded line silent
+/// for seconds.
 const STALL_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// The progress of one client. Earlier speed earns no credit for a later stall.

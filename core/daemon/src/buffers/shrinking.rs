@@ -1,4 +1,5 @@
-//! Chooses the downloads that give memory back: first the silent ones, and then those that exceed their share.
+//! Chooses the downloads that give memory back: first the silent ones, and then those that exceed
+//! their share.
 
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ const SILENT_BYTES: usize = 4 << 10;
 pub type SilenceCheck<'a> = &'a dyn Fn(Ticket) -> Duration;
 
 impl Buffers {
-    /// Makes room for the next request, and returns the lent blocks whose downloads must now shrink. Besides the silent ones,
-    /// these are the oldest ones of downloads that exceed their share. A fast client's block is always young.
+    /// Makes room for the next request, and returns the lent blocks whose downloads must now
+    /// shrink. Besides the silent ones, these are the oldest ones of downloads that exceed their
+    /// share. A fast client's block is always young.
     pub fn shrink_downloads(&mut self, silence: SilenceCheck) -> Vec<Ticket> {
         if self.direction != Direction::Download {
             return Vec::new();
@@ -42,8 +44,9 @@ impl Buffers {
         chosen
     }
 
-    /// Returns the lent blocks of silent downloads that must now shrink. Call it when a download cannot prefetch. Without any
-    /// shortage, a player that reads in bursts keeps its blocks, and need not load them again after each pause.
+    /// Returns the lent blocks of silent downloads that must now shrink. Call it when a download
+    /// cannot prefetch. Without any shortage, a player that reads in bursts keeps its blocks, and
+    /// need not load them again after each pause.
     pub fn shrink_silent_downloads(&mut self, silence: SilenceCheck) -> Vec<Ticket> {
         let mut chosen = Vec::new();
         for (ticket, block) in &mut self.lent {
@@ -66,7 +69,8 @@ impl Buffers {
         self.lent.get(&lent)?.shrink_to
     }
 
-    /// The share of each download that is not silent, if `needed` bytes and at least a quarter of the memory stay free.
+    /// The share of each download that is not silent, if `needed` bytes and at least a quarter of
+    /// the memory stay free.
     fn divide_memory(&self, needed: usize, silence: SilenceCheck) -> usize {
         let shared = self.capacity.total - needed.max(self.capacity.total / 4);
         let silent = self.lent.keys().filter(|ticket| silence(**ticket) >= SILENCE_MIN).count();

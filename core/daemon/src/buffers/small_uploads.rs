@@ -1,13 +1,15 @@
-//! Lets small uploads pass large ones, whose full blocks can overdraw the working memory for minutes on a slow uplink.
+//! Lets small uploads pass large ones, whose full blocks can overdraw the working memory for
+//! minutes on a slow uplink.
 
 use super::{Buffers, Direction, MemoryRequest, SMALL_REQUEST_MAX, Ticket, Urgency, Waiter};
 
-/// Small uploads pass while they hold one part in this many of the working memory. A large request needs at most half of
-/// that memory, so they cannot starve it.
+/// Small uploads pass while they hold one part in this many of the working memory. A large request
+/// needs at most half of that memory, so they cannot starve it.
 const ALLOWANCE_DIVISOR: usize = 4;
 
 impl Buffers {
-    /// Serves a small upload out of turn, if the request whose turn it is lacks only working memory.
+    /// Serves a small upload out of turn, if the request whose turn it is lacks only working
+    /// memory.
     pub(super) fn grant_small_upload(&mut self, blocked: MemoryRequest) -> Option<Ticket> {
         if self.direction != Direction::Upload || self.free < self.count_needed_bytes(&blocked) {
             return None;

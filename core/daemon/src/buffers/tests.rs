@@ -13,7 +13,8 @@ pub(super) fn signed_request(client: u64) -> MemoryRequest {
     }
 }
 
-/// Returns memory for this many blocks, all held by clients that have stalled since the start. Client 1 was first.
+/// Returns memory for this many blocks, all held by clients that have stalled since the start.
+/// Client 1 was first.
 fn stalled_buffers(blocks: u64) -> Buffers {
     let mut buffers =
         Buffers::new(Direction::Upload, Capacity::from(usize::try_from(blocks).unwrap() * 10));

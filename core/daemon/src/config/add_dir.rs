@@ -7,7 +7,8 @@ use toml::de::DeTable;
 
 use super::{copy::format_value, data_dirs::read_data_dirs, keys::TOP_LEVEL, reader::ConfigReader};
 
-/// Stands for an entry without a path, which follows the node's folder. No real path has this character.
+/// Stands for an entry without a path, which follows the node's folder. No real path has this
+/// character.
 const OWN_DATA: &str = "\0";
 
 /// A directory, and the size of its file system.
@@ -27,8 +28,8 @@ impl MeasuredDir<'_> {
     }
 }
 
-/// Changes nothing but the value of `data_dir`. `first_bytes` becomes the capacity of the node's present directory, if
-/// that has none. `None` if the file has errors, or the form `[[data_dir]]`.
+/// Changes nothing but the value of `data_dir`. `first_bytes` becomes the capacity of the node's
+/// present directory, if that has none. `None` if the file has errors, or the form `[[data_dir]]`.
 pub fn add_data_dir(text: &str, first_bytes: u64, new: MeasuredDir<'_>) -> Option<String> {
     let first = MeasuredDir { path: OWN_DATA, bytes: first_bytes };
     let file = DeTable::parse(text).ok()?;

@@ -9,7 +9,8 @@ use toml::de::DeTable;
 
 use super::{ConfigSource, parse_config};
 
-/// The section with which a new package serves websites. No operator has chosen it, so a store without public access removes it.
+/// The section with which a new package serves websites. No operator has chosen it, so a store
+/// without public access removes it.
 const PACKAGED_WEBSITES: &str = r#"
 # Websites, for the buckets of `mews bucket website`.
 [s3_web]
@@ -25,8 +26,8 @@ pub struct CompletedFile {
     pub added: Vec<String>,
 }
 
-/// Changes nothing that the file says itself, and adds nothing that would make it invalid. [`list_uncopied`] names the
-/// rest. `None` if there is nothing to add.
+/// Changes nothing that the file says itself, and adds nothing that would make it invalid.
+/// [`list_uncopied`] names the rest. `None` if there is nothing to add.
 pub fn complete_file(text: &str, theirs: &StoreOptions) -> Option<CompletedFile> {
     let without_websites = text.replace(PACKAGED_WEBSITES, "");
     let is_private = theirs.get("allow_public_access") == Some("false");
@@ -61,7 +62,8 @@ pub fn complete_file(text: &str, theirs: &StoreOptions) -> Option<CompletedFile>
     (!added.is_empty()).then_some(CompletedFile { text, added })
 }
 
-/// A sentence for each option that is left to the operator. `theirs` is `None` if the inviting node tells none.
+/// A sentence for each option that is left to the operator. `theirs` is `None` if the inviting node
+/// tells none.
 pub fn list_uncopied(own: &StoreOptions, theirs: Option<&StoreOptions>) -> Vec<String> {
     let Some(theirs) = theirs else {
         let names = Vec::from_iter(list_compared().map(|(name, ..)| name)).join(", ");
@@ -150,7 +152,8 @@ fn is_valid(section: Option<&str>, key: &str, value: &str) -> bool {
     parse_config(&source).is_ok_and(|valid| valid.mistakes.is_none())
 }
 
-/// TOML has three ways to write a table, and its name may also be in comments. So the parser judges each place.
+/// TOML has three ways to write a table, and its name may also be in comments. So the parser judges
+/// each place.
 fn insert_option(text: &str, section: Option<&str>, key: &str, value: &str) -> Option<String> {
     let line = format!("{key} = {value}");
     let Some(name) = section else { return Some(format!("{line}\n{text}")) };

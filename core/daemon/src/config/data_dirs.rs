@@ -9,7 +9,8 @@ use super::{
     trim_slashes,
 };
 
-/// An entry without a path stands for `own_data`, the directory `data` of the node's folder. A complete file has no folder.
+/// An entry without a path stands for `own_data`, the directory `data` of the node's folder. A
+/// complete file has no folder.
 pub(super) fn read_data_dirs(
     reader: &mut ConfigReader<'_>,
     top: Table<'_, '_>,

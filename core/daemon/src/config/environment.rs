@@ -1,4 +1,5 @@
-//! The environment of `quickstart`, which has no configuration file. Each variable of Mews takes effect, or is refused.
+//! The environment of `quickstart`, which has no configuration file. Each variable of Mews takes
+//! effect, or is refused.
 
 use mews_base::size;
 use mews_cluster::node::Contact;
@@ -153,7 +154,8 @@ pub(super) fn read_memory_limit(
     limit
 }
 
-/// The variable takes precedence over the option. Without a port, it has the one at which the node listens.
+/// The variable takes precedence over the option. Without a port, it has the one at which the node
+/// listens.
 pub(super) fn apply_public_address(
     reader: &mut ConfigReader<'_>,
     source: &ConfigSource<'_>,

@@ -35,10 +35,11 @@ pub(super) enum KeyDefault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExtraSource {
     None,
-    /// The value is a secret. It may also come from the file named by `KEY_file`, from `MEWS_KEY` in the environment,
-    /// or from the file named by `MEWS_KEY_FILE`.
+    /// The value is a secret. It may also come from the file named by `KEY_file`, from `MEWS_KEY`
+    /// in the environment, or from the file named by `MEWS_KEY_FILE`.
     Secret,
-    /// The value is a secret of one of several tables. It may also come from the file named by `KEY_file`.
+    /// The value is a secret of one of several tables. It may also come from the file named by
+    /// `KEY_file`.
     File,
     /// This environment variable.
     Environment(&'static str),

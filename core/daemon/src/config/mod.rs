@@ -63,7 +63,8 @@ const ZSTD_LEVELS: (i64, i64) = (-99, 22);
 const SNAPSHOT_INTERVAL_RANGE: (Duration, Duration) =
     (Duration::from_secs(10), Duration::from_hours(366 * 24));
 
-/// The allowed times until idle uploads are aborted. The parts of a live upload may be an hour apart.
+/// The allowed times until idle uploads are aborted. The parts of a live upload may be an hour
+/// apart.
 const UPLOAD_IDLE_RANGE: (Duration, Duration) =
     (Duration::from_hours(1), Duration::from_hours(366 * 24));
 
@@ -86,8 +87,8 @@ pub struct ValidConfig {
     pub setup: Setup,
     /// Warnings about valid but risky settings.
     pub warnings: Vec<String>,
-    /// Unexpanded variables such as `${TOKEN}`, and similar mistakes. A new store refuses to start with them. An
-    /// existing one has run with them, and only warns.
+    /// Unexpanded variables such as `${TOKEN}`, and similar mistakes. A new store refuses to start
+    /// with them. An existing one has run with them, and only warns.
     pub mistakes: Option<ConfigErrors>,
 }
 
@@ -119,8 +120,8 @@ pub fn parse_config(source: &ConfigSource<'_>) -> Result<ValidConfig, ConfigErro
     parse_folder_config(source, None)
 }
 
-/// The same for a file that may be in a node's directory. Without `metadata_dir`, it only changes `base`, the setup
-/// of that directory.
+/// The same for a file that may be in a node's directory. Without `metadata_dir`, it only changes
+/// `base`, the setup of that directory.
 pub fn parse_folder_config(
     source: &ConfigSource<'_>,
     base: Option<&Setup>,
@@ -157,7 +158,8 @@ pub fn is_complete(text: &str) -> Option<bool> {
     Some(reader.check_table(&TOP_LEVEL, &file).has("metadata_dir"))
 }
 
-/// The metadata directory and then the data directories that a file names, whatever its other errors.
+/// The metadata directory and then the data directories that a file names, whatever its other
+/// errors.
 pub fn list_dirs(text: &str) -> Vec<String> {
     let mut reader = ConfigReader::new(text);
     let Some(file) = reader.parse() else { return Vec::new() };

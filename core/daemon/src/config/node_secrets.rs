@@ -1,4 +1,5 @@
-//! Checks the node's own secrets: that of the cluster, the encryption keys, and the tokens of the Admin API.
+//! Checks the node's own secrets: that of the cluster, the encryption keys, and the tokens of the
+//! Admin API.
 
 use mews_cluster::view::EncryptionKey;
 

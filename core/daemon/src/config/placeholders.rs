@@ -1,6 +1,8 @@
-//! Finds values that people expect a shell or a template to expand. The configuration takes them literally.
+//! Finds values that people expect a shell or a template to expand. The configuration takes them
+//! literally.
 
-/// Whether a text is a variable, a command or a template as a whole. A random secret may contain any of their characters.
+/// Whether a text is a variable, a command or a template as a whole. A random secret may contain
+/// any of their characters.
 pub(super) fn is_placeholder(text: &str) -> bool {
     let is_between = |(start, end): (&str, &str)| text.starts_with(start) && text.ends_with(end);
     let is_name = |name: &str| {

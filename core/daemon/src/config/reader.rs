@@ -1,4 +1,5 @@
-//! Reads typed values from a TOML file, and records each error with its line. `mews apply` reads its file with it, too.
+//! Reads typed values from a TOML file, and records each error with its line. `mews apply` reads
+//! its file with it, too.
 
 use core::{net::SocketAddr, time::Duration};
 
@@ -126,7 +127,8 @@ impl<'a> ConfigReader<'a> {
         }
     }
 
-    /// Converts the value of a key with `read`. If that fails, the error says that it `expected` be something.
+    /// Converts the value of a key with `read`. If that fails, the error says that it `expected` be
+    /// something.
     pub fn read_value<'t, 'i: 't, T>(
         &mut self,
         table: Table<'t, 'i>,

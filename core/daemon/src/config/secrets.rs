@@ -1,5 +1,5 @@
-//! Reads secrets from the configuration file, from separate files or from the environment. Refuses files that everybody
-//! can read.
+//! Reads secrets from the configuration file, from separate files or from the environment. Refuses
+//! files that everybody can read.
 
 use super::{
     ConfigSource,
@@ -40,8 +40,8 @@ impl SecretReader<'_> {
         if self.has_config_file { key.to_owned() } else { to_variable(key) }
     }
 
-    /// Reads the secret of `key` from `MEWS_KEY` or `MEWS_KEY_FILE` if one of them is set, otherwise from `key` or
-    /// `key_file`.
+    /// Reads the secret of `key` from `MEWS_KEY` or `MEWS_KEY_FILE` if one of them is set,
+    /// otherwise from `key` or `key_file`.
     pub fn read(
         &self,
         reader: &mut ConfigReader<'_>,

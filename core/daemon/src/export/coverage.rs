@@ -1,4 +1,5 @@
-//! Whether the given nodes have every acknowledged write. They do if they include a read quorum of each partition.
+//! Whether the given nodes have every acknowledged write. They do if they include a read quorum of
+//! each partition.
 
 use std::collections::BTreeSet;
 
@@ -33,18 +34,21 @@ pub struct SourceFacts {
     pub origin: Option<ClusterId>,
     /// Set if the operator has named a snapshot: its time.
     pub snapshot_time: Option<Timestamp>,
-    /// It was chosen with `--at`. Later writes are missing anyway, so one copy of each partition suffices.
+    /// It was chosen with `--at`. Later writes are missing anyway, so one copy of each partition
+    /// suffices.
     pub is_chosen_by_time: bool,
     /// It is a daily snapshot of a node that held every partition.
     pub has_all_partitions: bool,
     pub synced_version: u64,
     pub has_held_rows: bool,
-    /// The reasons for which the database may lack acknowledged writes. With any, it counts towards no quorum.
+    /// The reasons for which the database may lack acknowledged writes. With any, it counts towards
+    /// no quorum.
     pub defects: Vec<String>,
 }
 
 impl SourceFacts {
-    /// Adds the facts in the database. `is_outdated` says that the node was started since the database was last opened.
+    /// Adds the facts in the database. `is_outdated` says that the node was started since the
+    /// database was last opened.
     pub fn read_rows(&mut self, rows: &dyn Snapshot, is_outdated: bool) -> Result<(), StoreError> {
         let facts = RowFacts::read(rows)?;
         self.synced_version = facts.synced_version;
@@ -116,7 +120,8 @@ pub fn find_cluster(sources: &[SourceFacts]) -> Result<Option<ClusterId>, String
     }
 }
 
-/// Fails with the reason if the sources may lack acknowledged writes. With `consistency` dangerous, one copy acknowledges them.
+/// Fails with the reason if the sources may lack acknowledged writes. With `consistency` dangerous,
+/// one copy acknowledges them.
 pub fn prove_complete(sources: &[SourceFacts], consistency: Consistency) -> Result<(), String> {
     // The layout may have changed since the snapshot.
     if sources.iter().any(|source| source.has_all_partitions && source.defects.is_empty()) {

@@ -5,8 +5,8 @@ use mews_store::block::disk::count_missing_bytes;
 
 use crate::moment::Moment;
 
-/// The latest time at which the snapshot may have begun. The history shows a deletion to the second, so a snapshot of
-/// that second may already lack its objects.
+/// The latest time at which the snapshot may have begun. The history shows a deletion to the
+/// second, so a snapshot of that second may already lack its objects.
 pub fn find_deadline(at: Moment, now: Timestamp) -> Timestamp {
     let first = at.to_first(now);
     let last = at.to_last(now);
@@ -39,7 +39,8 @@ pub const HOLD_ADVICE: &str = "If data is missing: a node deletes that of a snap
      days, or when a disk is nearly full. `mews status` says how far back deletions can be \
      undone. Another node may have more.";
 
-/// Whether an export of this size would fill a data disk, or make it so full that the snapshot gives up blocks.
+/// Whether an export of this size would fill a data disk, or make it so full that the snapshot
+/// gives up blocks.
 pub fn would_fill_disk(used: u64, available: u64, bytes: u64) -> bool {
     available.checked_sub(bytes).is_none_or(|left| {
         count_missing_bytes(used.saturating_add(bytes), left) > 0

@@ -1,4 +1,5 @@
-//! Reads several databases as one. Rows merge as between replicas. Damage in one database is recorded, and the others answer.
+//! Reads several databases as one. Rows merge as between replicas. Damage in one database is
+//! recorded, and the others answer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +24,8 @@ use super::content::StoredVersion;
 /// Bounds the report of a database that is damaged throughout.
 const DAMAGE_LINES_MAX: usize = 100;
 
-/// A scan that skips a damaged page also skips the rows whose keys share this many bytes with one in it.
+/// A scan that skips a damaged page also skips the rows whose keys share this many bytes with one
+/// in it.
 const BISECTED_KEY_BYTES: usize = 256;
 
 /// The database of one node.
@@ -118,7 +120,8 @@ impl<'a> RangeReader<'a> {
         }
     }
 
-    /// The keys in a damaged page are unknown. So this bisects, byte by byte, for the last key from which a read fails.
+    /// The keys in a damaged page are unknown. So this bisects, byte by byte, for the last key from
+    /// which a read fails.
     fn find_end_of_damage(&self) -> Option<Vec<u8>> {
         let is_behind_damage = |from: &[u8]| {
             let seek =
@@ -127,7 +130,8 @@ impl<'a> RangeReader<'a> {
         };
         let bytes = Vec::from_iter(1..=u8::MAX);
         let mut last = Vec::new();
-        // S3 keys are UTF-8, so no further one follows a byte 0xff. Each failed read costs a panic of redb.
+        // S3 keys are UTF-8, so no further one follows a byte 0xff. Each failed read costs a panic
+        // of redb.
         let is_last = |key: &Vec<u8>| key.ends_with(&[u8::MAX]) && *key > self.position;
         while last.len() < BISECTED_KEY_BYTES && !is_last(&last) {
             let count =
@@ -154,7 +158,8 @@ impl<'a> RangeReader<'a> {
 /// Rows of all replicas with their keys. A key occurs once for each replica that has a sound row.
 type Copies<R> = Vec<(Vec<u8>, R)>;
 
-/// Reads the ranges side by side, and groups their rows by `find_group`, which must ascend within each range.
+/// Reads the ranges side by side, and groups their rows by `find_group`, which must ascend within
+/// each range.
 fn scan_groups<'a, R: Row>(
     replicas: &'a [Replica],
     ranges: &[RowRange],
@@ -213,7 +218,8 @@ pub struct KeyRows {
 }
 
 impl KeyRows {
-    /// Also does the work that a replica does when rows meet, and the work that it would have queued.
+    /// Also does the work that a replica does when rows meet, and the work that it would have
+    /// queued.
     pub(super) fn merge(row_key: &[u8], copies: Copies<ObjectRow>) -> Self {
         let (mut versions, currents): (Vec<_>, Vec<_>) =
             copies.into_iter().partition(|(row_key, _)| key::is_version(row_key));
@@ -231,7 +237,8 @@ impl KeyRows {
             let row = merged.remove(&version_key).into_iter().fold(row, Row::merge);
             merged.insert(version_key, row);
         }
-        // A node may have stopped between the deletion of a version and the promotion of the next one.
+        // A node may have stopped between the deletion of a version and the promotion of the next
+        // one.
         let is_deleted = |(version_key, kept): (Vec<u8>, ObjectRow)| {
             merged.get(&version_key).is_some_and(|row| {
                 row.content == Content::Deleted && row.write_order() > kept.write_order()

@@ -18,12 +18,13 @@ const KEPT_VARIABLES: [&str; 7] = [
     "MEWS_MEMORY_LIMIT",
 ];
 
-/// Without them, a node loses its cluster, cannot decrypt objects, or shows its metrics to all. The operator has kept
-/// their values off the disk.
+/// Without them, a node loses its cluster, cannot decrypt objects, or shows its metrics to all. The
+/// operator has kept their values off the disk.
 const SECRET_VARIABLES: [&str; 3] =
     ["MEWS_RPC_SECRET", "MEWS_ENCRYPTION_KEY", "MEWS_METRICS_TOKEN"];
 
-/// The file [`LAST_START_FILE`](crate::plan::LAST_START_FILE), as JSON. An address that is `None` has its default.
+/// The file [`LAST_START_FILE`](crate::plan::LAST_START_FILE), as JSON. An address that is `None`
+/// has its default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LastStart {
@@ -62,7 +63,8 @@ impl LastStart {
         args.s3_addr = args.s3_addr.or(self.s3_addr);
         args.rpc_addr = args.rpc_addr.or(self.rpc_addr);
         args.web_addr = args.web_addr.or(self.web_addr);
-        // These commands neither restore nor demand the token, so the open port could show the metrics to all.
+        // These commands neither restore nor demand the token, so the open port could show the
+        // metrics to all.
         let had_metrics_token = self.secret_variables.contains("MEWS_METRICS_TOKEN")
             || self.variables.contains_key("MEWS_METRICS_TOKEN_FILE");
         if !had_metrics_token {
@@ -86,7 +88,8 @@ impl LastStart {
         format!("{:#}\n", serde_json::json!(Self { variables, secret_variables, ..self.clone() }))
     }
 
-    /// Adds the variables of the last start that `environment` does not mention. An empty one ends that.
+    /// Adds the variables of the last start that `environment` does not mention. An empty one ends
+    /// that.
     pub fn restore_variables(&self, environment: &mut Vec<(String, String)>) {
         for (name, value) in &self.variables {
             let is_replaced = is_set(environment, name.trim_end_matches("_FILE"));

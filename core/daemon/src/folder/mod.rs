@@ -1,5 +1,5 @@
-//! What a node's directory decides about its start: all of it for `mewsd` without a command, and the addresses
-//! and the configuration file for `quickstart` and `join`.
+//! What a node's directory decides about its start: all of it for `mewsd` without a command, and
+//! the addresses and the configuration file for `quickstart` and `join`.
 
 mod last_start;
 #[cfg(test)]
@@ -126,8 +126,8 @@ impl FolderFacts {
         Ok(setup)
     }
 
-    /// Whether the node of a package founds a store from what is left of its own, as the node of a folder does. Nodes
-    /// with a common secret get their layout from the operator instead.
+    /// Whether the node of a package founds a store from what is left of its own, as the node of a
+    /// folder does. Nodes with a common secret get their layout from the operator instead.
     pub fn founds_store_again(&self, setup: &Setup) -> bool {
         let has_common_secret = setup.rpc_secret.is_some() || !setup.bootstrap.is_empty();
         setup.adopt_data && !self.has_layout && !has_common_secret
@@ -145,7 +145,8 @@ impl FolderFacts {
         LastStart { admin_addr, rpc_addr, ..LastStart::default() }
     }
 
-    /// Refuses a start without a command that would not be the same node, or would ignore an option.
+    /// Refuses a start without a command that would not be the same node, or would ignore an
+    /// option.
     pub fn check_setup(&self, given: &StartArgs, setup: &Setup) -> Result<(), String> {
         given.check_addresses(setup)?;
         match &self.last_start {

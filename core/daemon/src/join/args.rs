@@ -126,7 +126,8 @@ impl JoinArgs {
     }
 }
 
-/// With `MEWS_JOIN`, `quickstart` and `serve` join a cluster, so a container keeps the command of its image.
+/// With `MEWS_JOIN`, `quickstart` and `serve` join a cluster, so a container keeps the command of
+/// its image.
 pub(crate) fn read_environment(
     environment: Environment<'_>,
 ) -> Result<Option<Box<JoinOptions>>, String> {

@@ -80,7 +80,8 @@ pub enum JoinError {
 }
 
 impl JoinError {
-    /// Whether the inviting node may have counted this one as a guest. Only the same node key can then repeat the join.
+    /// Whether the inviting node may have counted this one as a guest. Only the same node key can
+    /// then repeat the join.
     pub fn may_have_used_token(&self) -> bool {
         match self {
             Self::Lookup(_) | Self::Connect(_) | Self::Refused(_) => false,
@@ -135,12 +136,14 @@ impl JoinError {
     }
 }
 
-/// The refusal of `mewsd join` without `--dir` on a machine with a package. Its service would not run that node.
+/// The refusal of `mewsd join` without `--dir` on a machine with a package. Its service would not
+/// run that node.
 pub const PACKAGE_JOINS_BY_SETUP: &str = "this machine has the node of a package. Join it with \
      `sudo mews-setup --join TOKEN`, which takes the same options. For another node, add --dir \
      or --config";
 
-/// Decides whether a node starts although an interrupted join still gets no secrets. Returns the warning if so.
+/// Decides whether a node starts although an interrupted join still gets no secrets. Returns the
+/// warning if so.
 pub fn judge_resumed_failure(setup: &Setup, error: &StartupError) -> Result<String, StartupError> {
     let advice = format!(
         "To end this interrupted join, delete {}/{}",
@@ -196,7 +199,8 @@ pub fn create_role_task(view: Arc<View>, join: &JoinProgress, seed: Seed) -> (Ta
 enum JoinOutcome {
     /// With the lines of the inviting node.
     Joined(Vec<String>),
-    /// The cluster has gone on without this node, which must hand over its writes before it gets a role again.
+    /// The cluster has gone on without this node, which must hand over its writes before it gets a
+    /// role again.
     Returned,
     /// This node refuses the release of the inviting one, and has asked for no role.
     UpgradeNeeded,
@@ -210,7 +214,8 @@ This counts as a use of the join command.
 
 ";
 
-/// Whether a connected node has gone on without this one. Such a node refuses all calls, for longer than a join waits.
+/// Whether a connected node has gone on without this one. Such a node refuses all calls, for longer
+/// than a join waits.
 fn is_declared_gone(status: &Status) -> bool {
     let mut sides = status.fork.iter().flat_map(|fork| &fork.sides);
     sides.any(|side| side.lineage.is_left_out(status.node))

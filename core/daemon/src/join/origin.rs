@@ -1,4 +1,5 @@
-//! Finds the store that a joining node without a layout belongs to, because stores cannot be merged.
+//! Finds the store that a joining node without a layout belongs to, because stores cannot be
+//! merged.
 
 use mews_base::id::ClusterId;
 use mews_store::{
@@ -9,7 +10,8 @@ use mews_store::{
     },
 };
 
-/// The cluster of a database, which the inviting node compares with its own. `None` if it brings nothing along.
+/// The cluster of a database, which the inviting node compares with its own. `None` if it brings
+/// nothing along.
 ///
 /// # Errors
 /// Why it is unknown, although the database may have buckets or keys.

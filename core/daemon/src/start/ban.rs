@@ -8,8 +8,8 @@ use mews_cluster::{
 
 use crate::startup::StartupError;
 
-/// Call this before the node starts. A member that has lost its ban passes: it gets that again from the others. They would
-/// refuse any other node, which could only reach the thief.
+/// Call this before the node starts. A member that has lost its ban passes: it gets that again from
+/// the others. They would refuse any other node, which could only reach the thief.
 pub fn check_lost_ban(
     node: NodeId,
     saved: &SavedState,

@@ -1,4 +1,5 @@
-//! Decides which data directories a start uses, before it writes to any. `mewsd check` asks the same questions.
+//! Decides which data directories a start uses, before it writes to any. `mewsd check` asks the
+//! same questions.
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
@@ -35,8 +36,8 @@ pub enum DirUse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirPolicy {
     pub has_database: bool,
-    /// Whether this is a storage node whose layouts keep several copies. Then it starts without any directory that has a
-    /// [problem](DirProblem).
+    /// Whether this is a storage node whose layouts keep several copies. Then it starts without any
+    /// directory that has a [problem](DirProblem).
     pub has_other_copies: bool,
 }
 
@@ -51,7 +52,8 @@ impl DirPolicy {
         }
     }
 
-    /// Opens the block store. Adds directories that fail only now to `left_out`, if the node may start without them.
+    /// Opens the block store. Adds directories that fail only now to `left_out`, if the node may
+    /// start without them.
     pub fn open_blocks(
         self,
         disk: &Arc<dyn Disk>,
@@ -81,8 +83,8 @@ pub fn may_restart(left_out: &BTreeMap<String, DirProblem>) -> bool {
     left_out.values().all(|problem| *problem != DirProblem::Hung)
 }
 
-/// The directories that are left out until their disks are mounted or initialized. The node restarts to use them,
-/// so there are none unless it [may](may_restart).
+/// The directories that are left out until their disks are mounted or initialized. The node
+/// restarts to use them, so there are none unless it [may](may_restart).
 pub fn list_awaited(left_out: &BTreeMap<String, DirProblem>) -> Vec<&str> {
     let may_restart = may_restart(left_out);
     let unmarked = left_out.iter().filter(|(_, it)| may_restart && **it == DirProblem::NoMarker);
@@ -166,7 +168,8 @@ impl DirProblem {
         format!("{path} {self}. {advice}")
     }
 
-    /// Whether a directory that the start has left out for this reason stays unused until the operator restarts the daemon.
+    /// Whether a directory that the start has left out for this reason stays unused until the
+    /// operator restarts the daemon.
     pub fn needs_restart(&self) -> bool {
         *self != Self::NoMarker
     }

@@ -1,4 +1,5 @@
-//! What a start knows about the disks: before it changes anything, and from the steps that open the database.
+//! What a start knows about the disks: before it changes anything, and from the steps that open the
+//! database.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,8 @@ pub(super) const DATA_DIRS_KEY: &[u8] = MetaKey::DataDirs.bytes();
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     Serve,
-    /// Founds a cluster of this node alone if it has none. `capacity` is that of its role, in bytes.
+    /// Founds a cluster of this node alone if it has none. `capacity` is that of its role, in
+    /// bytes.
     Quickstart {
         capacity: u64,
     },
@@ -45,7 +47,8 @@ pub struct Facts {
     pub purpose: Purpose,
     /// `--adopt-data`.
     pub adopt_data: bool,
-    /// The node that this one replaces, while it joins. Its data directories need no `--adopt-data`.
+    /// The node that this one replaces, while it joins. Its data directories need no
+    /// `--adopt-data`.
     pub predecessor: Option<NodeId>,
     pub now: Timestamp,
     /// The ID of the node's key, or of a new key if it has none.
@@ -107,14 +110,15 @@ impl DataDirFacts {
     }
 }
 
-/// Whether the option `adopt_data_of` applies to `node`: it has directories of `former`, and none of a third node.
+/// Whether the option `adopt_data_of` applies to `node`: it has directories of `former`, and none
+/// of a third node.
 pub fn is_successor(node: NodeId, former: NodeId, dirs: &[DataDirFacts]) -> bool {
     let owners = dirs.iter().filter_map(|dir| Some(dir.owner?.node));
     owners.filter(|owner| *owner != node).collect::<BTreeSet<_>>() == BTreeSet::from([former])
 }
 
-/// Whether `node` has directories of `former`, and no blocks of a third or unknown node. The two are the same node if
-/// it has lost its database, but not its key.
+/// Whether `node` has directories of `former`, and no blocks of a third or unknown node. The two
+/// are the same node if it has lost its database, but not its key.
 pub fn has_dirs_of(former: NodeId, node: NodeId, dirs: &[DataDirFacts]) -> bool {
     let is_known = |dir: &DataDirFacts| {
         dir.owner.map_or(!dir.has_blocks, |owner| [former, node].contains(&owner.node))
@@ -131,7 +135,8 @@ pub struct Findings {
     pub database: Option<DatabaseFacts>,
     /// From [`Step::SearchBlocks`](super::Step::SearchBlocks).
     pub has_missing_blocks: Option<bool>,
-    /// From [`Step::BeginJournal`](super::Step::BeginJournal): false if the disk is too full for that size.
+    /// From [`Step::BeginJournal`](super::Step::BeginJournal): false if the disk is too full for
+    /// that size.
     pub has_begun_journal: Option<bool>,
 }
 
@@ -214,8 +219,8 @@ impl RowFacts {
 }
 
 /// Applies the journal of the last run, and returns its blocks. The journal is needed until
-/// [`Step::EndJournal`](super::Step::EndJournal). `read` returns the file at `path`, if it exists. `boot_id` identifies the
-/// present run of the operating system.
+/// [`Step::EndJournal`](super::Step::EndJournal). `read` returns the file at `path`, if it exists.
+/// `boot_id` identifies the present run of the operating system.
 pub fn replay_journal(
     db: &Db,
     path: &str,

@@ -1,7 +1,8 @@
 //! The start of a node: [`plan_start`] turns facts about its disks into steps, or into a refusal.
 //!
-//! The daemons and the simulator only gather the facts and perform the steps. A crash may come between any two steps,
-//! so their order matters: a loss is in the database before its evidence, the journal or a marker, goes away.
+//! The daemons and the simulator only gather the facts and perform the steps. A crash may come
+//! between any two steps, so their order matters: a loss is in the database before its evidence,
+//! the journal or a marker, goes away.
 
 mod ban;
 pub mod dirs;
@@ -32,18 +33,21 @@ pub use salvage::describe_salvage;
 
 use crate::{messages, owner::DataDirOwner, plan, startup::StartupError};
 
-/// One action of a start. Each change is durable before the next step. A step that fails ends the start.
+/// One action of a start. Each change is durable before the next step. A step that fails ends the
+/// start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     Log(Level, String),
     /// Writes the key of [`Facts::node`].
     SaveKey,
-    /// Closes the database if it is open, and replaces it by its [salvage](mews_store::redb::salvage). Keeps the damaged
-    /// file and the journal. Removes [`plan::SALVAGE_MARKER`], and sets [`Findings::salvage`], also if it fails.
+    /// Closes the database if it is open, and replaces it by its
+    /// [salvage](mews_store::redb::salvage). Keeps the damaged file and the journal. Removes
+    /// [`plan::SALVAGE_MARKER`], and sets [`Findings::salvage`], also if it fails.
     Salvage {
         has_other_copies: bool,
     },
-    /// Opens or creates the database, and [replays](replay_journal) its journal. Sets [`Findings::database`].
+    /// Opens or creates the database, and [replays](replay_journal) its journal. Sets
+    /// [`Findings::database`].
     OpenDatabase,
     /// Writes a row of [`Table::Meta`](mews_store::Table::Meta).
     WriteRow {
@@ -59,11 +63,13 @@ pub enum Step {
         past: u64,
         has_lost_rows: bool,
     },
-    /// Opens the block store. See [`BlockStoreOptions`](mews_store::block::files::BlockStoreOptions).
+    /// Opens the block store. See
+    /// [`BlockStoreOptions`](mews_store::block::files::BlockStoreOptions).
     OpenBlocks {
         used_before: bool,
     },
-    /// Writes the blocks of the journal to their files. If no directory takes them, it `may_stash` them in the database.
+    /// Writes the blocks of the journal to their files. If no directory takes them, it `may_stash`
+    /// them in the database.
     RewriteBlocks {
         may_stash: bool,
     },
@@ -111,7 +117,8 @@ impl From<StartupError> for Stop {
     }
 }
 
-/// Decides whether and how a node starts. With a further finding, the plan begins with the same steps, and continues.
+/// Decides whether and how a node starts. With a further finding, the plan begins with the same
+/// steps, and continues.
 pub fn plan_start(facts: &Facts, found: &Findings) -> Plan {
     let mut planner = Planner { facts, found, steps: Vec::new() };
     let end = match facts.purpose {
@@ -122,9 +129,11 @@ pub fn plan_start(facts: &Facts, found: &Findings) -> Plan {
     Plan { steps: planner.steps, end }
 }
 
-/// Lets `perform` take each step of [`plan_start`] once. Returns the state with which the node begins.
+/// Lets `perform` take each step of [`plan_start`] once. Returns the state with which the node
+/// begins.
 ///
-/// If a step fails with [`StartupError::DamagedDatabase`] and other nodes have copies, the start begins again with a salvage.
+/// If a step fails with [`StartupError::DamagedDatabase`] and other nodes have copies, the start
+/// begins again with a salvage.
 pub fn run_start(
     facts: &Facts,
     mut perform: impl FnMut(Step, &mut Findings) -> Result<(), StartupError>,
@@ -208,7 +217,8 @@ impl Planner<'_> {
         Ok(saved)
     }
 
-    /// Adds the changes in the journal to a database that was not closed cleanly, before it is set aside.
+    /// Adds the changes in the journal to a database that was not closed cleanly, before it is set
+    /// aside.
     fn plan_restore(&mut self) -> Result<SavedState, Stop> {
         if self.facts.has_database && self.facts.has_journal {
             self.recover_database()?;
@@ -231,8 +241,8 @@ impl Planner<'_> {
         layouts::count_copies_of(self.facts.node, self.facts.layout.as_deref())
     }
 
-    /// Whether a directory without its marker may be an unmounted disk. A storage node without blocks would soon fill the
-    /// mount point.
+    /// Whether a directory without its marker may be an unmounted disk. A storage node without
+    /// blocks would soon fill the mount point.
     fn needs_markers(&self, rows: &RowFacts) -> bool {
         let has_lost_marker = |dir: &DataDirFacts| {
             dir.lacks_marker && !dir.is_read_only && rows.data_dirs.contains(&dir.real_path)
@@ -253,7 +263,8 @@ impl Planner<'_> {
         writable.filter_map(|dir| dir.owner).any(|owner| owner.start_count < last_start)
     }
 
-    /// A data directory with blocks, if the database is missing. An empty database would count none of them.
+    /// A data directory with blocks, if the database is missing. An empty database would count none
+    /// of them.
     fn find_dir_without_database(&self) -> Option<&DataDirFacts> {
         self.facts.data_dirs.iter().find(|dir| dir.has_blocks && !self.facts.has_database)
     }
@@ -283,16 +294,19 @@ impl Planner<'_> {
         })
     }
 
-    /// Opens the database, and adds the changes that only the journal has. Returns the database as it is then.
+    /// Opens the database, and adds the changes that only the journal has. Returns the database as
+    /// it is then.
     fn recover_database(&mut self) -> Result<(DatabaseFacts, DatabaseId), Stop> {
         let facts = self.facts;
         self.steps.push(Step::OpenDatabase);
         let mut db = self.found.database.clone().ok_or(Stop::NeedsFinding)?;
         let last = self.list_own_owners().max_by_key(|owner| owner.start_count);
-        // A database of format 1 has no ID, and takes the one in the directories, which were written later.
+        // A database of format 1 has no ID, and takes the one in the directories, which were
+        // written later.
         let known = last.and_then(|owner| owner.database).filter(|_| db.boot > 1);
         let id = db.rows.id.or(known).unwrap_or(facts.fresh_database);
-        // Before anything else can end this start: the next one would not notice that changes are missing.
+        // Before anything else can end this start: the next one would not notice that changes are
+        // missing.
         self.mark_missing_changes(&mut db, last.map_or(0, |owner| owner.start_count))?;
         if db.rows.id.is_none() {
             self.steps.push(Step::WriteRow { key: DATABASE_ID_KEY, value: id.0.to_vec() });
@@ -306,7 +320,8 @@ impl Planner<'_> {
                 Step::OpenBlocks { used_before: true },
                 Step::RewriteBlocks { may_stash },
             ]);
-            // After a refusal, the operator may bring back the old directory, which needs these blocks, too.
+            // After a refusal, the operator may bring back the old directory, which needs these
+            // blocks, too.
             self.check_data_dirs(&db.rows)?;
         }
         self.steps.push(Step::EndJournal);
@@ -387,8 +402,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Refuses a start without a data directory of the last one, if blocks are missing that no other node has. A directory that
-    /// was emptied or has moved passes.
+    /// Refuses a start without a data directory of the last one, if blocks are missing that no
+    /// other node has. A directory that was emptied or has moved passes.
     fn check_data_dirs(&mut self, rows: &RowFacts) -> Result<(), Stop> {
         let facts = self.facts;
         let paths: BTreeSet<String> =
@@ -430,8 +445,9 @@ impl Planner<'_> {
         }
     }
 
-    /// The capacity of this node if it is to found a cluster. That would separate it for good from a cluster that it has
-    /// been in. A restored database does not tell whether it has, so the operator decides.
+    /// The capacity of this node if it is to found a cluster. That would separate it for good from
+    /// a cluster that it has been in. A restored database does not tell whether it has, so the
+    /// operator decides.
     fn check_founding(&self, rows: &RowFacts) -> Result<Option<u64>, StartupError> {
         let facts = self.facts;
         let (Purpose::Quickstart { capacity }, None) = (facts.purpose, &facts.layout) else {

@@ -6,8 +6,8 @@ const DISK_FILE_SYSTEMS: [&str; 5] = ["ext4", "xfs", "btrfs", "f2fs", "zfs"];
 /// All fields are false if the mount is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mount {
-    /// The directory is the root of a disk's file system. Being a mount point is not enough: systemd and Docker also bind
-    /// the folder of an unmounted disk.
+    /// The directory is the root of a disk's file system. Being a mount point is not enough:
+    /// systemd and Docker also bind the folder of an unmounted disk.
     pub is_whole_disk: bool,
     /// The mount is read-only, although its file system is writable.
     pub is_restricted: bool,

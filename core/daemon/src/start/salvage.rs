@@ -1,4 +1,5 @@
-//! The part of a start that [salvages](mews_store::redb::salvage) a damaged database, and its texts.
+//! The part of a start that [salvages](mews_store::redb::salvage) a damaged database, and its
+//! texts.
 
 use log::Level;
 use mews_cluster::node::layouts;
@@ -14,8 +15,8 @@ use super::{Facts, Planner, Purpose, RowFacts, Step, Stop};
 use crate::startup::StartupError;
 
 impl Facts {
-    /// Whether a start that has met damage salvages the database unasked. With the only copy, the operator may prefer a
-    /// snapshot.
+    /// Whether a start that has met damage salvages the database unasked. With the only copy, the
+    /// operator may prefer a snapshot.
     pub(super) fn may_salvage(&self) -> bool {
         let is_serving = matches!(self.purpose, Purpose::Serve | Purpose::Quickstart { .. });
         is_serving && !self.is_salvage_due && layouts::has_other_copies(self.layout.as_deref())
@@ -56,7 +57,8 @@ impl Planner<'_> {
         self.steps.push(Step::WriteRow { key: SALVAGED_KEY, value: table::encode(&row) });
         self.steps.push(Step::RemoveRow { key: WITNESS_KEY });
         if rows.has_damage_count {
-            // The journal may have brought back a count of the old file's damaged rows. Zero launches a new repair of tables.
+            // The journal may have brought back a count of the old file's damaged rows. Zero
+            // launches a new repair of tables.
             self.steps.push(Step::RemoveRow { key: TABLE_REPAIR_KEY });
             self.steps.push(Step::RemoveRow { key: WITHHELD_KEY });
             let value = table::encode(&0_u64);
@@ -107,7 +109,8 @@ pub fn describe_salvage(report: &SalvageReport, kept: &str) -> String {
     )
 }
 
-/// Logged at the first start after a salvage that has lost rows. `is_alone`: no other node has any data.
+/// Logged at the first start after a salvage that has lost rows. `is_alone`: no other node has any
+/// data.
 pub(super) fn describe_lost_rows(is_alone: bool) -> &'static str {
     if is_alone {
         "a part of the database was unreadable. Its records are lost, because no other node has \

@@ -1,5 +1,5 @@
-//! Adds and removes bucket aliases. Global aliases are shared; a local alias belongs to one access key. As for a new
-//! bucket, a majority of the nodes decides which bucket gets a global alias.
+//! Adds and removes bucket aliases. Global aliases are shared; a local alias belongs to one access
+//! key. As for a new bucket, a majority of the nodes decides which bucket gets a global alias.
 
 use mews_base::{id::BucketId, time::Stamp};
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
@@ -48,7 +48,8 @@ pub(super) fn build_change(
     quorum::NameChange { alias, rows: vec![FullCopyRow::new(id.0, &row)] }
 }
 
-/// The later of an alias's stamps in its own row and in the bucket's row. A change must come after both.
+/// The later of an alias's stamps in its own row and in the bucket's row. A change must come after
+/// both.
 fn latest_stamp(row: &BucketRow, name: &str, current: Stamp) -> Stamp {
     row.aliases.get(name).map_or(current, |used| used.at.max(current))
 }

@@ -60,13 +60,15 @@ pub struct NewOwner<'a> {
     pub alias: Option<&'a str>,
 }
 
-/// Creates a bucket: in one commit on a single node, otherwise by a majority's consensus on its name.
+/// Creates a bucket: in one commit on a single node, otherwise by a majority's consensus on its
+/// name.
 pub async fn create_bucket(cx: &Cx, spec: NewBucket<'_>) -> Result<CreateOutcome, PeerError> {
     match (try_create(cx, spec).await?, spec.name) {
         (CreateOutcome::NameTaken(Some(other)), Some(name))
             if is_deleted(cx, other).await? || is_lost(cx, other).await? =>
         {
-            // The other bucket got this alias during its deletion, or a salvage has kept only the alias.
+            // The other bucket got this alias during its deletion, or a salvage has kept only the
+            // alias.
             quorum::release_alias(cx, name, other).await?;
             try_create(cx, spec).await
         }
@@ -137,8 +139,9 @@ async fn try_create(cx: &Cx, spec: NewBucket<'_>) -> Result<CreateOutcome, PeerE
     }
 }
 
-/// The number of index shards of a new bucket: by default, two to four for each node, from 16 to 256. Each shard costs
-/// every listing a seek, and a layout has only 256 partitions to spread them over.
+/// The number of index shards of a new bucket: by default, two to four for each node, from 16
+/// to 256. Each shard costs every listing a seek, and a layout has only 256 partitions to spread
+/// them over.
 fn initial_shard_count(min_shards: u16, nodes: usize) -> u16 {
     let times = nodes.div_ceil(8).next_power_of_two().min(16);
     min_shards.saturating_mul(times as u16)
@@ -156,7 +159,8 @@ impl BucketCreation<'_> {
         AliasRow { bucket: Lww { at, value: Some(self.id) } }
     }
 
-    /// The rows of the bucket, of its setting and of its owner's access key. `at` is the stamp of the alias.
+    /// The rows of the bucket, of its setting and of its owner's access key. `at` is the stamp of
+    /// the alias.
     fn bucket_and_key_rows(&self, at: Stamp) -> Vec<(Table, Vec<u8>, Vec<u8>)> {
         let names = self.spec.name.map(|name| (name.to_owned(), Lww { at, value: true }));
         let at = Stamp::later_than(self.created, Stamp(0));

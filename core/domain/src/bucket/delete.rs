@@ -88,9 +88,10 @@ async fn has_held_objects(cx: &Cx, id: BucketId) -> Result<bool, PeerError> {
     Ok(false)
 }
 
-/// No node counts all objects and versions of a bucket, so listings check that it is empty: one before sealing, so that
-/// a bucket with objects is never sealed, and one after. Consensus on one alias then deletes the bucket. Its other
-/// aliases are released last, so it keeps them all if a writer cancels the deletion.
+/// No node counts all objects and versions of a bucket, so listings check that it is empty: one
+/// before sealing, so that a bucket with objects is never sealed, and one after. Consensus on one
+/// alias then deletes the bucket. Its other aliases are released last, so it keeps them all if a
+/// writer cancels the deletion.
 async fn delete_replicated(cx: &Cx, id: BucketId) -> Result<DeleteOutcome, PeerError> {
     for _ in 0..ATTEMPTS_MAX {
         let read_at = cx.now().mono;
@@ -131,8 +132,8 @@ async fn delete_replicated(cx: &Cx, id: BucketId) -> Result<DeleteOutcome, PeerE
     Ok(DeleteOutcome::Contended)
 }
 
-/// The alias whose ballot decides the deletion, with its stamp. A bucket without a global alias gets a hidden one.
-/// `None` if another request is changing that alias.
+/// The alias whose ballot decides the deletion, with its stamp. A bucket without a global alias
+/// gets a hidden one. `None` if another request is changing that alias.
 async fn choose_ballot_alias(
     cx: &Cx,
     id: BucketId,
@@ -158,8 +159,8 @@ async fn choose_ballot_alias(
     Ok((decided.bucket.value == Some(id)).then_some((name, decided.bucket.at)))
 }
 
-/// Whether the bucket has objects or versions, according to read quorums or to the nodes `among`. Rows that moved keys
-/// have left in their old shards do not count.
+/// Whether the bucket has objects or versions, according to read quorums or to the nodes `among`.
+/// Rows that moved keys have left in their old shards do not count.
 async fn has_objects(
     cx: &Cx,
     id: BucketId,
@@ -192,7 +193,8 @@ async fn has_objects(
     Ok(false)
 }
 
-/// Deletes the bucket with its alias, unless the alias has a newer stamp. Returns whether the bucket is deleted.
+/// Deletes the bucket with its alias, unless the alias has a newer stamp. Returns whether the
+/// bucket is deleted.
 async fn delete_by_consensus(
     cx: &Cx,
     id: BucketId,

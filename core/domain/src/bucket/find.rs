@@ -38,15 +38,16 @@ pub struct ResolvedBucket {
     pub permissions: Permissions,
     /// The key's permissions for single prefixes.
     pub prefixes: PrefixPermissions,
-    /// Whether the bucket's policy neither allows nor denies anything to the request: it belongs to a backup or a restore.
+    /// Whether the bucket's policy neither allows nor denies anything to the request: it belongs to
+    /// a backup or a restore.
     pub ignores_policy: bool,
     /// Set if the request writes to a bucket with event notifications.
     pub event_context: Option<Arc<EventContext>>,
 }
 
 impl ResolvedBucket {
-    /// A guard that the bucket is not deleted when a batch is applied at `position`. Among several nodes, some may not
-    /// have the bucket's row yet.
+    /// A guard that the bucket is not deleted when a batch is applied at `position`. Among several
+    /// nodes, some may not have the bucket's row yet.
     pub fn exists_guard(&self, view: &View, position: Position) -> Guard {
         let table = Table::Bucket;
         let key = self.id.0.to_vec();
@@ -181,7 +182,8 @@ async fn read_bucket(
     }))
 }
 
-/// Resolves a bucket name for a key: first its local alias, then the global alias. `alias` is the row of the latter.
+/// Resolves a bucket name for a key: first its local alias, then the global alias. `alias` is the
+/// row of the latter.
 pub async fn resolve_alias(
     cx: &Cx,
     key: Option<&AccessKeyRow>,
@@ -201,7 +203,8 @@ pub async fn resolve_alias(
     }
 }
 
-/// Finds a website by the global alias of its bucket. Asks other nodes unless this node's copy passes `is_usable`.
+/// Finds a website by the global alias of its bucket. Asks other nodes unless this node's copy
+/// passes `is_usable`.
 pub(crate) async fn find_website(
     cx: &Cx,
     name: &str,
@@ -230,7 +233,8 @@ pub async fn find_bucket_locally(cx: &Cx, name: &str) -> Result<Option<ResolvedB
     find_by_name(cx, None, name, RowSource::Local).await
 }
 
-/// Resolves a name with this node's copy, which may lag behind. Asks other nodes unless the result passes `is_usable`.
+/// Resolves a name with this node's copy, which may lag behind. Asks other nodes unless the result
+/// passes `is_usable`.
 pub async fn find_or_confirm(
     cx: &Cx,
     key: Option<&AccessKeyRow>,

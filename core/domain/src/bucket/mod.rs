@@ -26,7 +26,8 @@ use mews_store::{
 
 use crate::{Error, key};
 
-/// The global aliases, oldest first. Lists name a bucket by its first alias, which a new one must not displace.
+/// The global aliases, oldest first. Lists name a bucket by its first alias, which a new one must
+/// not displace.
 pub fn list_aliases_by_age(row: &BucketRow) -> Vec<String> {
     let dated: BTreeSet<_> =
         row.global_aliases().map(|name| (row.aliases[name].at, name)).collect();
@@ -70,8 +71,8 @@ pub async fn get(cx: &Cx, id: BucketId) -> Result<BucketRow, Error> {
     require_live(id, quorum::get_confirmed_row(cx, &id.0).await?)
 }
 
-/// Writes changed rules for object writes to a write quorum of each shard. From then on, no write that follows
-/// the earlier rules is acknowledged ([`Guard::Rules`](mews_store::Guard::Rules)).
+/// Writes changed rules for object writes to a write quorum of each shard. From then on, no write
+/// that follows the earlier rules is acknowledged ([`Guard::Rules`](mews_store::Guard::Rules)).
 pub async fn enforce_rules<R: Row>(
     cx: &Cx,
     (id, bucket): (BucketId, &BucketRow),

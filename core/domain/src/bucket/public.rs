@@ -1,4 +1,5 @@
-//! Whether a bucket is public, and by which settings. The Admin API, `mews` and the console all use this module.
+//! Whether a bucket is public, and by which settings. The Admin API, `mews` and the console all use
+//! this module.
 
 use mews_base::time::Timestamp;
 use mews_cluster::view::Config;
@@ -90,8 +91,8 @@ fn serves_objects(row: &BucketRow) -> bool {
     row.website.value.as_ref().is_some_and(|site| site.redirect_all.is_none())
 }
 
-/// Removes every public setting of the bucket, and ignores the ACLs of its objects. The other statements of its policy
-/// stay. Fails if the policy cannot be read.
+/// Removes every public setting of the bucket, and ignores the ACLs of its objects. The other
+/// statements of its policy stay. Fails if the policy cannot be read.
 pub fn make_private(row: &mut BucketRow, now: Timestamp) -> Result<(), policy::PolicyError> {
     if let (Some(text), Some(true)) = (&row.policy.value, policy::is_public(row)) {
         row.policy.set(policy::remove_public_statements(text)?, now);

@@ -1,4 +1,5 @@
-//! Revisions of bucket settings, which prevent lost updates. An editor sends the revision that it has read with its write.
+//! Revisions of bucket settings, which prevent lost updates. An editor sends the revision that it
+//! has read with its write.
 //!
 //! A revision is a hash of the value, so no row stores it, and all nodes agree on it.
 
@@ -9,7 +10,8 @@ use serde::Serialize;
 /// In the response to an operator's GET of a document, even if the document is not set.
 pub const REVISION_HEADER: &str = "x-mews-revision";
 
-/// The precondition of a PUT or DELETE. Unlike `ETag` and `If-Match`, proxies neither change nor evaluate these headers.
+/// The precondition of a PUT or DELETE. Unlike `ETag` and `If-Match`, proxies neither change nor
+/// evaluate these headers.
 pub const IF_REVISION_HEADER: &str = "x-mews-if-revision";
 
 pub fn compute_revision(value: &impl Serialize) -> String {

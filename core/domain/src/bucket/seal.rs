@@ -1,14 +1,18 @@
-//! A seal blocks writes during a bucket's deletion, so that no object is acknowledged after the emptiness check.
+//! A seal blocks writes during a bucket's deletion, so that no object is acknowledged after the
+//! emptiness check.
 //!
-//! The deleter first *seals* the bucket on a write quorum of each index shard, and on a majority of all nodes. A sealed
-//! replica refuses rows that create an object ([`Guard::Unsealed`](mews_store::Guard::Unsealed)), in the transaction
-//! that would store them. The deleter then lists the bucket on a write quorum of sealed replicas of each shard. Every
-//! acknowledged write needs one of these replicas. So an object either precedes the seal and is listed, or is refused.
+//! The deleter first *seals* the bucket on a write quorum of each index shard, and on a majority of
+//! all nodes. A sealed replica refuses rows that create an object
+//! ([`Guard::Unsealed`](mews_store::Guard::Unsealed)), in the transaction that would store them.
+//! The deleter then lists the bucket on a write quorum of sealed replicas of each shard. Every
+//! acknowledged write needs one of these replicas. So an object either precedes the seal and is
+//! listed, or is refused.
 //!
-//! A seal holds the stamp of the bucket's alias, and lasts until that alias is renewed. Ballots ([`quorum::change_alias`])
-//! decide both the deletion and the renewal, each only if the alias is unchanged. So a writer that meets a seal neither
-//! waits nor trusts a clock: it lifts the seal, which cancels the deletion, or learns that the bucket is deleted.
-//! A crashed deleter only costs the next writer this extra step.
+//! A seal holds the stamp of the bucket's alias, and lasts until that alias is renewed. Ballots
+//! ([`quorum::change_alias`]) decide both the deletion and the renewal, each only if the alias is
+//! unchanged. So a writer that meets a seal neither waits nor trusts a clock: it lifts the seal,
+//! which cancels the deletion, or learns that the bucket is deleted. A crashed deleter only costs
+//! the next writer this extra step.
 
 use mews_base::{
     id::{BucketId, NodeId, Position},
@@ -57,7 +61,8 @@ impl From<PeerError> for LiftError {
     }
 }
 
-/// Lifts a bucket's seal for a writer of these positions. Afterwards, no deletion in progress can succeed.
+/// Lifts a bucket's seal for a writer of these positions. Afterwards, no deletion in progress can
+/// succeed.
 ///
 /// # Errors
 /// The bucket is deleted; or too few nodes answer.

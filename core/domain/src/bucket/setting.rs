@@ -1,20 +1,21 @@
 //! The settings of a bucket, and how backup, import, undo and deletion treat each of them.
 //!
-//! Each `match` here is exhaustive, and [`merge_returning_settings`] names each field of the bucket's row. So a new setting
-//! does not compile until it has all its answers.
+//! Each `match` here is exhaustive, and [`merge_returning_settings`] names each field of the
+//! bucket's row. So a new setting does not compile until it has all its answers.
 
 use mews_base::time::Timestamp;
 use mews_store::table::{access::BucketRow, lock::ObjectLock, merge::Row};
 
 mews_base::named_enum! {
-    /// The name of a [document](Self::is_document) is its query parameter in S3, as in `GET /photos?cors`, and its key in
-    /// backups.
+    /// The name of a [document](Self::is_document) is its query parameter in S3, as in
+    /// `GET /photos?cors`, and its key in backups.
     ///
-    /// Import and restore write the documents in this order. Object lock needs versioning. A public access block may refuse
-    /// a new policy or ACL, so it comes after both.
+    /// Import and restore write the documents in this order. Object lock needs versioning. A public
+    /// access block may refuse a new policy or ACL, so it comes after both.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum BucketSetting {
-        /// The access key that has created the bucket. Its quota applies to everybody's writes there.
+        /// The access key that has created the bucket. Its quota applies to everybody's writes
+        /// there.
         Creator = "creator",
         Location = "location",
         Quotas = "quotas",
@@ -67,7 +68,8 @@ impl BucketSetting {
         }
     }
 
-    /// Whether S3 reads and writes the setting as a document. Backup and restore carry all documents.
+    /// Whether S3 reads and writes the setting as a document. Backup and restore carry all
+    /// documents.
     pub fn is_document(self) -> bool {
         match self {
             Self::Creator | Self::Location | Self::Quotas | Self::PublicRead => false,
@@ -90,7 +92,8 @@ impl BucketSetting {
         Self::ALL.into_iter().filter(|setting| setting.is_document())
     }
 
-    /// Whether the setting has a row of that name in the table `Setting`, instead of a field in the bucket's row.
+    /// Whether the setting has a row of that name in the table `Setting`, instead of a field in the
+    /// bucket's row.
     pub fn has_own_row(self) -> bool {
         match self {
             Self::Tags => true,
@@ -159,7 +162,8 @@ impl BucketSetting {
         })
     }
 
-    /// Whether a bucket that an undo creates gets the setting. The other settings may be an attacker's.
+    /// Whether a bucket that an undo creates gets the setting. The other settings may be an
+    /// attacker's.
     pub fn returns_in_undo(self) -> bool {
         match self.effect() {
             SettingEffect::Harmless | SettingEffect::RestrictsAccess => true,
@@ -194,8 +198,8 @@ impl BucketSetting {
     }
 }
 
-/// Adds the settings that [return in an undo](BucketSetting::returns_in_undo) to the row of the new bucket. They keep their
-/// stamps, so a repeated undo never overrules a later change.
+/// Adds the settings that [return in an undo](BucketSetting::returns_in_undo) to the row of the new
+/// bucket. They keep their stamps, so a repeated undo never overrules a later change.
 pub fn merge_returning_settings(row: &BucketRow, former: &BucketRow) -> BucketRow {
     let mut returning = BucketRow {
         created: row.created,

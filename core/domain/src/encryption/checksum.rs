@@ -1,4 +1,5 @@
-//! Checksums of objects with a client's key. They are stored encrypted, because a checksum confirms a guess of the content.
+//! Checksums of objects with a client's key. They are stored encrypted, because a checksum confirms
+//! a guess of the content.
 
 use mews_base::checksum::Checksum;
 use mews_store::table::{

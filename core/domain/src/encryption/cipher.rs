@@ -1,5 +1,6 @@
-//! The cipher of encrypted objects: AES-256 in counter mode, with a key of its own for each object and each part. The
-//! hashes of their blocks, which are those of the encrypted bytes, protect the data from changes.
+//! The cipher of encrypted objects: AES-256 in counter mode, with a key of its own for each object
+//! and each part. The hashes of their blocks, which are those of the encrypted bytes, protect the
+//! data from changes.
 
 use aes::{
     Aes256,
@@ -27,12 +28,14 @@ impl Secret {
         Self(key)
     }
 
-    /// A value by which a request's key is compared with the key of an object. It does not reveal the key.
+    /// A value by which a request's key is compared with the key of an object. It does not reveal
+    /// the key.
     pub fn key_fingerprint(&self, salt: &Salt) -> [u8; 16] {
         first_half(&self.derive(b"check", salt))
     }
 
-    /// The entity tag of data with this MD5, which would reveal the content. A retry of the same upload has the same one.
+    /// The entity tag of data with this MD5, which would reveal the content. A retry of the same
+    /// upload has the same one.
     pub(crate) fn entity_tag(&self, md5: &[u8; 16]) -> [u8; 16] {
         first_half(&self.derive(b"etag", md5))
     }
@@ -41,7 +44,8 @@ impl Secret {
         Cipher(Ctr128BE::<Aes256>::new(&self.derive(b"data", salt).into(), &[0; 16].into()))
     }
 
-    /// For the checksum of data with this salt and entity tag. All completions of an upload have one salt.
+    /// For the checksum of data with this salt and entity tag. All completions of an upload have
+    /// one salt.
     pub(crate) fn checksum_cipher(&self, salt: &Salt, etag: &str) -> Cipher {
         let key = self.derive(b"checksum", &[salt, etag.as_bytes()].concat());
         Cipher(Ctr128BE::<Aes256>::new(&key.into(), &[0; 16].into()))

@@ -55,7 +55,8 @@ impl Decryptor {
     }
 }
 
-/// Decrypts bytes, given the salt of their data and their offset in it. Data without a key or salt is not encrypted.
+/// Decrypts bytes, given the salt of their data and their offset in it. Data without a key or salt
+/// is not encrypted.
 pub fn decrypt(decryptor: Option<&Decryptor>, place: Option<(Salt, u64)>, bytes: Bytes) -> Bytes {
     let Some((decryptor, (salt, offset))) = decryptor.zip(place) else { return bytes };
     decryptor.0.cipher(&salt).apply_at(offset, &bytes)

@@ -1,19 +1,23 @@
 //! Stores request bodies in blocks, for PutObject and UploadPart, and the new blocks of copies.
 //!
 //! A durable row leads to every block on a disk:
-//! * The reference of a single block is committed together with the row that makes it visible, in one effect.
-//! * With several blocks, the first is committed together with an intent, before any other is stored. The batch that
-//!   names the data closes the intent. If a process ends with open intents, their data is dropped.
-//! * Among several nodes, no block waits for the first one, and any of them may be the only one stored. So the intent
-//!   goes with every line of the block list. A block and its line are written concurrently. If a block is stored
-//!   without its line, its reference still says where the list should be. The writer removes such a reference if it
-//!   can, otherwise the monthly repair of references does.
+//! * The reference of a single block is committed together with the row that makes it visible, in
+//!   one effect.
+//! * With several blocks, the first is committed together with an intent, before any other is
+//!   stored. The batch that names the data closes the intent. If a process ends with open intents,
+//!   their data is dropped.
+//! * Among several nodes, no block waits for the first one, and any of them may be the only one
+//!   stored. So the intent goes with every line of the block list. A block and its line are written
+//!   concurrently. If a block is stored without its line, its reference still says where the list
+//!   should be. The writer removes such a reference if it can, otherwise the monthly repair of
+//!   references does.
 //!
-//! Among several replicas, data is on a write quorum before the batch that names it is sent. Otherwise, a single
-//! replica might apply that batch, reads might spread its row, and the data would be lost with that replica.
+//! Among several replicas, data is on a write quorum before the batch that names it is sent.
+//! Otherwise, a single replica might apply that batch, reads might spread its row, and the data
+//! would be lost with that replica.
 //!
-//! Once the batch that names the data has been sent to several replicas, only the collection of intents drops the data.
-//! A replica may have applied the batch, and its row may have spread.
+//! Once the batch that names the data has been sent to several replicas, only the collection of
+//! intents drops the data. A replica may have applied the batch, and its row may have spread.
 
 use std::pin::Pin;
 
@@ -48,11 +52,12 @@ use crate::{
     object::ObjectError,
 };
 
-/// Concurrently stored blocks of one request: one being written, one queued behind it, and one arriving while these two
-/// wait for their sync. Only [distant](super::in_flight) nodes need more.
+/// Concurrently stored blocks of one request: one being written, one queued behind it, and one
+/// arriving while these two wait for their sync. Only [distant](super::in_flight) nodes need more.
 const BLOCKS_IN_FLIGHT: usize = 3;
 
-/// Behind a slow uplink, [turns](quorum::take_uplink_turn) limit an upload. With a smaller window, it would miss its turn.
+/// Behind a slow uplink, [turns](quorum::take_uplink_turn) limit an upload. With a smaller window,
+/// it would miss its turn.
 const SLOW_LINE_BLOCKS_IN_FLIGHT: usize = 6;
 
 /// A completely received and verified body. Not visible yet; see [`commit_body`].
@@ -65,21 +70,21 @@ pub struct StoredBody {
     pub block_max: u32,
     /// The open intent, if any. The batch that names the data closes it.
     pub intent: Option<IntentRow>,
-    /// A single block that is not stored yet. It is stored with the batch that names the data. Only where one replica
-    /// decides.
+    /// A single block that is not stored yet. It is stored with the batch that names the data. Only
+    /// where one replica decides.
     pub pending_block: Option<(Payload, Vec<Op>)>,
 }
 
-/// The guards of a batch that names data among several replicas. They ensure that the data was not dropped, and that the
-/// batch arrives before the record of a drop could be collected.
+/// The guards of a batch that names data among several replicas. They ensure that the data was not
+/// dropped, and that the batch arrives before the record of a drop could be collected.
 pub fn not_dropped_guards(view: &View, position: Position, data: VersionId) -> [Guard; 2] {
     let deadline = data.stamp().wall().after(view.config.tombstone_delay);
     [Guard::Wanted { position, data }, Guard::Before { deadline }]
 }
 
-/// Receives the rest of the body, and stores it in blocks listed at `position`. An inline `first` becomes a block, too.
-/// On failure, queues the stored data to be dropped. The data ID is later than `seen`. The row `named_by` will name the
-/// data.
+/// Receives the rest of the body, and stores it in blocks listed at `position`. An inline `first`
+/// becomes a block, too. On failure, queues the stored data to be dropped. The data ID is later
+/// than `seen`. The row `named_by` will name the data.
 pub async fn store_body(
     cx: &Cx,
     position: Position,
@@ -111,9 +116,10 @@ pub async fn store_body(
     }
 }
 
-/// Commits `ops` as the batch that names the data. Also stores the pending block, or closes the intent. After a
-/// refusal or a failure where one replica decides, the caller retries or calls [`discard_body`]. A failed commit may have
-/// been applied, or arrive later. Among several replicas, so may a refused one.
+/// Commits `ops` as the batch that names the data. Also stores the pending block, or closes the
+/// intent. After a refusal or a failure where one replica decides, the caller retries or calls
+/// [`discard_body`]. A failed commit may have been applied, or arrive later. Among several
+/// replicas, so may a refused one.
 pub async fn commit_body(
     cx: &Cx,
     position: Position,
@@ -138,8 +144,9 @@ pub async fn commit_body(
     }
 }
 
-/// Queues the data to be dropped, unless the batch that names it has closed the intent: a failed commit may still have
-/// been applied. If queueing fails, the collection of intents finds the data later.
+/// Queues the data to be dropped, unless the batch that names it has closed the intent: a failed
+/// commit may still have been applied. If queueing fails, the collection of intents finds the data
+/// later.
 pub async fn discard_body(cx: &Cx, position: Position, body: &StoredBody) {
     if let Some(intent) = &body.intent {
         drop_data(cx, position, body.data, intent).await;
@@ -151,8 +158,9 @@ pub fn new_intent(view: &View, named_by: RowRef) -> IntentRow {
     IntentRow::writing(view.boot, view.node, Some(named_by))
 }
 
-/// Drops data, unless its intent is closed. Among several replicas, only for data whose final batch was never sent: this
-/// proves that no row names it. A single replica may still get that batch, and then refuses it ([`Guard::Wanted`]).
+/// Drops data, unless its intent is closed. Among several replicas, only for data whose final batch
+/// was never sent: this proves that no row names it. A single replica may still get that batch, and
+/// then refuses it ([`Guard::Wanted`]).
 pub async fn drop_data(cx: &Cx, position: Position, data: VersionId, intent: &IntentRow) {
     let mut batch = Batch::new(cx.now().wall, vec![intent_op(position, data, IntentRow::Dropped)]);
     if quorum::has_single_replica(cx.view(), position) {
@@ -227,8 +235,8 @@ async fn receive_or_discard(
 type StoreFuture<'a> =
     Pin<Box<dyn Future<Output = (BlockTiming, Result<(), PeerError>)> + Send + 'a>>;
 
-/// Stores several blocks concurrently. While waiting for the next block, it holds only blocks that are being
-/// stored. Otherwise, uploads could deadlock over the bounded memory pool.
+/// Stores several blocks concurrently. While waiting for the next block, it holds only blocks that
+/// are being stored. Otherwise, uploads could deadlock over the bounded memory pool.
 pub struct BlockWriter<'a> {
     cx: &'a Cx,
     position: Position,
@@ -236,7 +244,8 @@ pub struct BlockWriter<'a> {
     intent: IntentRow,
     offset: u64,
     block_max: u32,
-    /// Whether the first block and the intent are stored. On a single node, no row leads to other blocks before that.
+    /// Whether the first block and the intent are stored. On a single node, no row leads to other
+    /// blocks before that.
     is_intent_stored: bool,
     /// Whether the next block is the first of a copy, which does not wait for the uplink.
     is_urgent: bool,
@@ -301,7 +310,8 @@ impl<'a> BlockWriter<'a> {
         self.window.run_during(other).await
     }
 
-    /// Memory for the next block of a copy. Without spare memory, it waits for the blocks in flight first.
+    /// Memory for the next block of a copy. Without spare memory, it waits for the blocks in flight
+    /// first.
     pub(super) async fn lease_memory(
         &mut self,
         bytes: u32,
@@ -318,7 +328,8 @@ impl<'a> BlockWriter<'a> {
         Ok(self.cx.lease_memory(bytes, purpose).await)
     }
 
-    /// Begins to store the next block, once the window has room. `unread` bytes follow the block, if that is known.
+    /// Begins to store the next block, once the window has room. `unread` bytes follow the block,
+    /// if that is known.
     pub(super) async fn push(
         &mut self,
         block: Payload,
@@ -386,7 +397,8 @@ impl<'a> BlockWriter<'a> {
 
     /// Drops the data. Only valid if no proposal or batch that names it was sent.
     pub async fn discard(mut self) {
-        // A block stored after its data was dropped would never be found again. Whether it was stored does not matter.
+        // A block stored after its data was dropped would never be found again. Whether it was
+        // stored does not matter.
         let _ = self.flush().await;
         drop_data(self.cx, self.position, self.data, &self.intent).await;
     }

@@ -1,10 +1,12 @@
 //! Copies a range of an object by listing its blocks again under a new data ID.
 //!
-//! Each page of the new list takes three steps: the source's rows are read, the page is written, and then its
-//! [references](super::references). The steps of consecutive pages overlap, so a further page adds one round trip.
+//! Each page of the new list takes three steps: the source's rows are read, the page is written,
+//! and then its [references](super::references). The steps of consecutive pages overlap, so a
+//! further page adds one round trip.
 //!
-//! Blocks that the copy cuts or encrypts are new. A [`BlockWriter`] stores them, with the window of an upload.
-//! Each loaded block has a [`Lease`]. A copy waits for the memory of one block, and takes more only from spare memory.
+//! Blocks that the copy cuts or encrypts are new. A [`BlockWriter`] stores them, with the window of
+//! an upload. Each loaded block has a [`Lease`]. A copy waits for the memory of one block, and
+//! takes more only from spare memory.
 
 use std::ops::Range;
 
@@ -47,7 +49,8 @@ use crate::{
     },
 };
 
-/// Blocks in a page: 2 GiB of an object in about 500 KiB of rows, so that the largest copy has three pages.
+/// Blocks in a page: 2 GiB of an object in about 500 KiB of rows, so that the largest copy has
+/// three pages.
 const PAGE_BLOCKS: usize = 2048;
 
 /// The same if a line is slow. At 1 Mbit/s, a larger page could time out.
@@ -153,8 +156,8 @@ impl Reencryption {
     }
 }
 
-/// Copies `slices` to data listed at `position`, protected by an intent. The row `named_by` will name the data. On
-/// failure, queues the copied data to be dropped.
+/// Copies `slices` to data listed at `position`, protected by an intent. The row `named_by` will
+/// name the data. On failure, queues the copied data to be dropped.
 pub async fn copy_data(
     cx: &Cx,
     (position, named_by): (Position, RowRef),
@@ -305,7 +308,8 @@ async fn load_if_leased(
     Ok((slice, Some((load_slice(cx, slice, decryptor).await?, lease))))
 }
 
-/// Writes a page of the block list, by offset, and then its references. Returns the blocks to store again.
+/// Writes a page of the block list, by offset, and then its references. Returns the blocks to store
+/// again.
 async fn share_blocks(
     dest: Referrer<'_>,
     page: Vec<(u64, BlockListRow)>,

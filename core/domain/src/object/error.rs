@@ -22,8 +22,8 @@ pub enum ObjectError {
     /// The write lost to concurrent writers too often.
     #[error("too many concurrent writes to this key")]
     Contended,
-    /// The data was dropped before a row named it. Its writer took more than a day, or the cluster assumed that the
-    /// writer was gone.
+    /// The data was dropped before a row named it. Its writer took more than a day, or the cluster
+    /// assumed that the writer was gone.
     #[error("the write took too long, and its data was dropped")]
     DataDropped,
     /// The version's lock forbids the change.

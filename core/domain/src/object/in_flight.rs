@@ -1,5 +1,5 @@
-//! The number of blocks that one upload or download has in flight. It grows with the distance of the nodes that store
-//! or load them, and with the speed of the stream.
+//! The number of blocks that one upload or download has in flight. It grows with the distance of
+//! the nodes that store or load them, and with the speed of the stream.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use mews_base::time::Instant;
 use mews_cluster::{flow::Window, task::Cx};
 use mews_wire::{Priority, limits::WINDOW_BYTES};
 
-/// The longest round trip that needs more blocks: halfway around the earth. A longer one is due to full queues in the
-/// network, and more blocks would only lengthen these.
+/// The longest round trip that needs more blocks: halfway around the earth. A longer one is due to
+/// full queues in the network, and more blocks would only lengthen these.
 const RTT_MAX: Duration = Duration::from_millis(300);
 
 /// The maximum number of blocks in flight of one stream. It matters for small blocks only.
@@ -27,7 +27,8 @@ impl BlockTiming {
         Self { began: cx.now().mono, rtt }
     }
 
-    /// Adapts the `window` of a stream that has just taken this block from it. `min_window` blocks keep a near disk busy.
+    /// Adapts the `window` of a stream that has just taken this block from it. `min_window` blocks
+    /// keep a near disk busy.
     pub fn adapt_window<F: Future>(&self, cx: &Cx, window: &mut Window<F>, min_window: usize) {
         let took = cx.now().mono.since(self.began);
         // The connection to a node has no room for more blocks, of all streams together.
@@ -42,10 +43,12 @@ impl BlockTiming {
     }
 }
 
-/// `min_window`, and twice the blocks that the stream moves during a round trip: with only as many as it moves now, it could
-/// not become faster. A block is delayed by two round trips at most, even behind a slow line, disk or client.
+/// `min_window`, and twice the blocks that the stream moves during a round trip: with only as many
+/// as it moves now, it could not become faster. A block is delayed by two round trips at most, even
+/// behind a slow line, disk or client.
 fn target_window_size(min_window: usize, in_flight: usize, took: Duration, rtt: Duration) -> usize {
-    // Little's law: `in_flight` blocks, each in flight for `took`, are `open / took` blocks per second.
+    // Little's law: `in_flight` blocks, each in flight for `took`, are `open / took` blocks per
+    // second.
     let moved = 2 * in_flight as u128 * rtt.min(RTT_MAX).as_nanos() / took.as_nanos().max(1);
     min_window.saturating_add(usize::try_from(moved).unwrap_or(usize::MAX))
 }
@@ -54,8 +57,8 @@ fn target_window_size(min_window: usize, in_flight: usize, took: Duration, rtt: 
 mod tests {
     use super::*;
 
-    /// The number of blocks in flight in the end, if each takes `rtt`, and the stream moves one in `block`. Both in
-    /// milliseconds.
+    /// The number of blocks in flight in the end, if each takes `rtt`, and the stream moves one in
+    /// `block`. Both in milliseconds.
     fn converged_window_size(rtt: u64, block: u64) -> usize {
         let mut open = 2;
         for _ in 0..100 {

@@ -1,7 +1,8 @@
 //! Blocks that a block list names, but whose reference may be lost.
 //!
-//! A reference is placed by the hash of its block, and the list by the key of its object. So a loss can take one and leave the
-//! other. Without the reference, no holder fetches the block or reports it as missing, and a surviving file is an orphan.
+//! A reference is placed by the hash of its block, and the list by the key of its object. So a loss
+//! can take one and leave the other. Without the reference, no holder fetches the block or reports
+//! it as missing, and a surviving file is an orphan.
 
 use mews_base::id::{Hash, Position, VersionId};
 use mews_cluster::{effect::PeerError, node::loads::Lane, quorum, task::Cx};
@@ -35,7 +36,8 @@ pub enum ReferenceOutcome {
 }
 
 impl ListedBlock {
-    /// With `may_be_written`, data with an open intent is left to its writer, who lists a block before it is stored.
+    /// With `may_be_written`, data with an open intent is left to its writer, who lists a block
+    /// before it is stored.
     pub async fn restore_reference(
         self,
         cx: &Cx,
@@ -49,7 +51,8 @@ impl ListedBlock {
         if reference.is_some_and(BlockRefRow::is_live) {
             return Ok(ReferenceOutcome::Skipped);
         }
-        // References are dropped before the list. If the list still exists, the data is not being dropped.
+        // References are dropped before the list. If the list still exists, the data is not being
+        // dropped.
         let keys = vec![
             (Table::BlockList, key::block_list(position, data, offset)),
             (Table::Intent, key::intent(position, data)),
@@ -70,8 +73,8 @@ impl ListedBlock {
         Ok(ReferenceOutcome::Done)
     }
 
-    /// For a block of `len` bytes that no holder has provided. Makes the holders fetch or report the block, and meanwhile
-    /// loads it from any other node.
+    /// For a block of `len` bytes that no holder has provided. Makes the holders fetch or report
+    /// the block, and meanwhile loads it from any other node.
     pub(super) async fn rescue(self, cx: &Cx, len: u32) -> Option<Payload> {
         let block = self.block;
         match self.restore_reference(&cx.for_deletion(), false).await {

@@ -1,8 +1,8 @@
 //! Changes of a version's lock, and deletions of versions in buckets with object lock.
 //!
 //! Several replicas agree on them like on a conditional write, with the version's own row as
-//! [register](super::register). So a lock and a deletion at the same time have the same order on every node: either the deletion is refused,
-//! or there is nothing left to lock.
+//! [register](super::register). So a lock and a deletion at the same time have the same order on
+//! every node: either the deletion is refused, or there is nothing left to lock.
 
 use mews_base::id::VersionId;
 use mews_cluster::{
@@ -31,7 +31,8 @@ use crate::data::{Target, Version};
 pub enum LockChange {
     /// `None` removes the retention.
     Retention(Option<Retention>),
-    /// Only an owner of the bucket may end a legal hold. Otherwise, a key that may write could delete what it has written.
+    /// Only an owner of the bucket may end a legal hold. Otherwise, a key that may write could
+    /// delete what it has written.
     Hold {
         on: bool,
         by_owner: bool,
@@ -39,7 +40,8 @@ pub enum LockChange {
     Delete,
 }
 
-/// Changes a version, if its lock allows it. `bypass` ignores the governance mode. Returns whether the version exists.
+/// Changes a version, if its lock allows it. `bypass` ignores the governance mode. Returns whether
+/// the version exists.
 ///
 /// `stored` is the row that keeps the version, with its payload, if the caller has read it.
 pub async fn apply_change(
@@ -59,8 +61,8 @@ pub async fn apply_change(
         None => ensure_version_row(register, target, version).await?,
     };
     let Some(stored) = stored else { return Ok(false) };
-    // Later than the version, whatever its writer's clock said: new tags give its row an empty lock under the version's
-    // own ID as ballot, which must lose against this change.
+    // Later than the version, whatever its writer's clock said: new tags give its row an empty lock
+    // under the version's own ID as ballot, which must lose against this change.
     let mut seen = stored.row.version.stamp();
     let mut known_lock = stored.row.lock;
     let began = cx.now().mono;
@@ -71,7 +73,8 @@ pub async fn apply_change(
         }
         let now = LockTime::read(cx, known_lock).await?;
         let ballot = cx.new_version_after(seen);
-        // The claim has these guards, too. So no replica accepts a proposal that others would refuse for ever.
+        // The claim has these guards, too. So no replica accepts a proposal that others would
+        // refuse for ever.
         let conditions = change_guards(target, known_lock, change, now);
         let claimed = register
             .claim_guarded(ballot, ClaimQuorum::Majority, &mut seen, conditions.clone())
@@ -134,7 +137,8 @@ async fn ensure_version_row(
     version: Version,
 ) -> Result<Option<StoredObject>, ObjectError> {
     let RowRegister { cx, target: version_target, .. } = register;
-    // Read the object row first, because a concurrent write moves the null version from there to its version row.
+    // Read the object row first, because a concurrent write moves the null version from there to
+    // its version row.
     let current = match version {
         Version::Null => row::read(cx, target, true).await?,
         Version::Id(_) => None,
@@ -211,7 +215,8 @@ fn may_replace_retention(before: Retention, after: Option<Retention>, bypass: bo
     is_longer || (bypass && before.mode == RetentionMode::Governance)
 }
 
-/// The replicas must have the same bucket rules. An expired retention must have expired by their clocks, too.
+/// The replicas must have the same bucket rules. An expired retention must have expired by their
+/// clocks, too.
 fn change_guards(
     target: &Target,
     lock: Option<Lock>,

@@ -1,8 +1,8 @@
 //! The time by which a retention ends.
 //!
-//! In a cluster, the replicas check the end against their own clocks. The only storage node has nobody to ask, so after a jump
-//! of its clock, a retention also lasts until the last trusted time has passed it. On a machine
-//! that sleeps, the time of the previous start must have passed it.
+//! In a cluster, the replicas check the end against their own clocks. The only storage node has
+//! nobody to ask, so after a jump of its clock, a retention also lasts until the last trusted time
+//! has passed it. On a machine that sleeps, the time of the previous start must have passed it.
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, task::Cx, view::AgreedTime};
@@ -19,7 +19,8 @@ pub struct LockTime {
 }
 
 impl LockTime {
-    /// The time by which to judge this lock. Reads a row only on a single node, and only if the retention seems to have ended.
+    /// The time by which to judge this lock. Reads a row only on a single node, and only if the
+    /// retention seems to have ended.
     pub async fn read(cx: &Cx, lock: Option<Lock>) -> Result<Self, PeerError> {
         let by_clock = Self { clock: cx.now().wall, trusted: None };
         let retention = lock.and_then(|lock| lock.retention);
@@ -35,7 +36,8 @@ impl LockTime {
         Self { clock, trusted: None }
     }
 
-    /// The time after a confirmation of the clock, which tells whether only the doubt causes a refusal.
+    /// The time after a confirmation of the clock, which tells whether only the doubt causes a
+    /// refusal.
     pub fn without_doubt(self) -> Self {
         Self { trusted: None, ..self }
     }

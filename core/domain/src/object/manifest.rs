@@ -68,8 +68,8 @@ impl Manifest {
         if let Some(row) = rows.into_iter().find(is_ours) {
             return Ok(row.parts);
         }
-        // An unacknowledged completion may be known to only one of two replicas, and the other one answered. Or the pages
-        // are shared, and another completion has replaced them.
+        // An unacknowledged completion may be known to only one of two replicas, and the other one
+        // answered. Or the pages are shared, and another completion has replaced them.
         let keys = self.parts.page_keys(position).map(|key| (Table::Manifest, key));
         let read = quorum::read_from_write_quorum(cx, position, Read::Get(keys.collect()));
         let mut rows = decode_pages(Box::pin(read).await?)?;
@@ -107,7 +107,8 @@ pub enum ManifestFault {
     OtherParts,
 }
 
-/// The parts of an object, given the copies of each page of its manifest in snapshots or on stopped nodes.
+/// The parts of an object, given the copies of each page of its manifest in snapshots or on stopped
+/// nodes.
 pub fn assemble_parts(
     meta: &Meta,
     manifest: &ManifestRef,

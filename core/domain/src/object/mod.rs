@@ -1,4 +1,5 @@
-//! The storage engine for objects: reads and writes of their rows, consensus on them, and their blocks.
+//! The storage engine for objects: reads and writes of their rows, consensus on them, and their
+//! blocks.
 //!
 //! Requests and jobs share it. It knows no protocol, and fails with an [`ObjectError`].
 

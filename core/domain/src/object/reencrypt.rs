@@ -24,8 +24,8 @@ use crate::{
     version::read_row,
 };
 
-/// Longer than a write takes, and than clocks differ. The copy is dated back by this time, so that every write of a client
-/// that is in flight replaces it, also another copy onto itself.
+/// Longer than a write takes, and than clocks differ. The copy is dated back by this time, so that
+/// every write of a client that is in flight replaces it, also another copy onto itself.
 const BACKDATE_BY: Duration = Duration::from_mins(10);
 
 /// Why an object keeps its old key.
@@ -48,8 +48,9 @@ impl From<ObjectError> for ReencryptError {
 
 /// Rewrites the current version if it has an old key. Returns whether it did.
 ///
-/// The copy keeps entity tag, metadata, tags, ACL and lock. It has no parts. It replaces the original and keeps its time, or is
-/// a new version: lifecycle rules count the days of the original from then on.
+/// The copy keeps entity tag, metadata, tags, ACL and lock. It has no parts. It replaces the
+/// original and keeps its time, or is a new version: lifecycle rules count the days of the original
+/// from then on.
 pub async fn reencrypt_object(cx: &Cx, target: &Target) -> Result<bool, ReencryptError> {
     let view = cx.view();
     let read_at = cx.now().wall;
@@ -72,7 +73,8 @@ pub async fn reencrypt_object(cx: &Cx, target: &Target) -> Result<bool, Reencryp
     let write = copy_content(cx, target, &stored, new, &recode).await?;
     let seen = source.version.stamp().max(source.write_order().stamp());
     let version = VersionId::new(Stamp::later_than(read_at.before(BACKDATE_BY), seen), cx.random());
-    // While versioning is suspended, the copy of a version with an ID must not replace the null version.
+    // While versioning is suspended, the copy of a version with an ID must not replace the null
+    // version.
     let slot = source.slot.filter(|slot| *slot == VersionSlot::Id).or(target.slot);
     let is_new_version = slot == Some(VersionSlot::Id);
     let version_row = if is_new_version {
@@ -104,7 +106,8 @@ pub async fn reencrypt_object(cx: &Cx, target: &Target) -> Result<bool, Reencryp
     Ok(matches!(written, WriteOutcome::Done(..)))
 }
 
-/// Stores the bytes with their new encryption. The collection of intents drops them if no row names them in the end.
+/// Stores the bytes with their new encryption. The collection of intents drops them if no row names
+/// them in the end.
 async fn copy_content(
     cx: &Cx,
     target: &Target,

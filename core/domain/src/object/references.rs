@@ -1,9 +1,10 @@
 //! Adds references to blocks that are already stored, with one write for each replica set.
 //!
-//! A reference keeps its block only if the block still exists when the reference is committed, so a guard checks that.
-//! If a block was dropped in between (its object was overwritten, and the delay expired), it is read and stored again,
-//! provided its file still exists. The same applies to a block with files on fewer than a write quorum: an acknowledged
-//! copy is on as many disks as an upload.
+//! A reference keeps its block only if the block still exists when the reference is committed, so a
+//! guard checks that. If a block was dropped in between (its object was overwritten, and the delay
+//! expired), it is read and stored again, provided its file still exists. The same applies to a
+//! block with files on fewer than a write quorum: an acknowledged copy is on as many disks as an
+//! upload.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +16,16 @@ use mews_store::{
 
 use crate::object::block_writer::block_ref_op;
 
-/// Replica sets that are written at once. So many sets have at least ten nodes, each of which then gets under 80 calls.
+/// Replica sets that are written at once. So many sets have at least ten nodes, each of which then
+/// gets under 80 calls.
 const SETS_IN_FLIGHT: usize = 128;
 
-/// The pieces into which a failed group is split, and how many are written at once. They may all have the same replicas.
+/// The pieces into which a failed group is split, and how many are written at once. They may all
+/// have the same replicas.
 const PIECES: usize = 16;
 
-/// The files that a disk checks well within the timeout of a call. If more seem to be missing, the check may have been
-/// too long.
+/// The files that a disk checks well within the timeout of a call. If more seem to be missing, the
+/// check may have been too long.
 const QUICK_CHECK_MAX: usize = 256;
 
 /// Data that refers to blocks.
@@ -35,8 +38,9 @@ pub struct Referrer<'a> {
 }
 
 impl Referrer<'_> {
-    /// Adds references to `blocks`, which must be in the block list already, because a drop finds the references through
-    /// it. Returns the blocks that need [`Self::store_again`] before the data may be acknowledged.
+    /// Adds references to `blocks`, which must be in the block list already, because a drop finds
+    /// the references through it. Returns the blocks that need [`Self::store_again`] before the
+    /// data may be acknowledged.
     pub async fn add_references(
         self,
         blocks: Vec<BlockListRow>,

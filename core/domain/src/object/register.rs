@@ -1,7 +1,8 @@
 //! An object row as a register on which several replicas agree, for conditional writes, promotions
 //! and jobs that delete data.
 //!
-//! A writer claims the key, proposes a row, and writes it once a majority has accepted it (CASPaxos).
+//! A writer claims the key, proposes a row, and writes it once a majority has accepted it
+//! (CASPaxos).
 
 use std::time::Duration;
 
@@ -33,8 +34,9 @@ use crate::{
 /// Limits the retries. Each means that another writer has claimed the key meanwhile.
 pub const ROUNDS_MAX: u32 = 24;
 
-/// A write claims nothing later than this. Its client has probably given up, and must not take a lock afterwards.
-/// Replicas that have lost their promises rely on it, too ([`WRITE_DURATION_MAX`]).
+/// A write claims nothing later than this. Its client has probably given up, and must not take a
+/// lock afterwards. Replicas that have lost their promises rely on it, too
+/// ([`WRITE_DURATION_MAX`]).
 pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy)]
@@ -91,7 +93,8 @@ impl RowRegister<'_> {
         let Self { cx, target, .. } = *self;
         let position = target.position;
         let key = &target.row_key;
-        // Reads on a crowded line may take longer than a promise is relied on. Then the writer claims again.
+        // Reads on a crowded line may take longer than a promise is relied on. Then the writer
+        // claims again.
         let deadline = cx.now().mono.after(WRITE_DURATION_MAX / 2);
         let claim = quorum::claim_key(cx, position, key, ballot, grant, guards.clone());
         let granted = match claim.await? {
@@ -123,7 +126,8 @@ impl RowRegister<'_> {
                 is_completable,
             }));
         }
-        // The row is replaced, the bucket is sealed, or the row is so old that a tombstone may have replaced it.
+        // The row is replaced, the bucket is sealed, or the row is so old that a tombstone may have
+        // replaced it.
         let current = Box::pin(row::read(cx, target, false)).await?.map(|stored| stored.row);
         let place = |row: &Option<ObjectRow>| row.as_ref().map(|it| (it.write_order(), it.rank()));
         let is_same = place(&current) == place(&row);
@@ -144,7 +148,8 @@ impl RowRegister<'_> {
         quorum::propose_row(cx, target.position, &target.row_key, ballot, proposal, guards).await
     }
 
-    /// Writes a proposal that some replicas have accepted. Returns whether a majority has accepted it by now.
+    /// Writes a proposal that some replicas have accepted. Returns whether a majority has accepted
+    /// it by now.
     pub async fn complete_proposal(
         &self,
         ballot: VersionId,
@@ -208,7 +213,8 @@ impl RowRegister<'_> {
     }
 }
 
-/// Whether several replicas have to agree on conditional writes of this object, or had to until a moment ago.
+/// Whether several replicas have to agree on conditional writes of this object, or had to until a
+/// moment ago.
 pub async fn needs_consensus(cx: &Cx, target: &Target) -> Result<bool, PeerError> {
     if !quorum::has_single_replica(cx.view(), target.position) {
         return Ok(true);
@@ -218,11 +224,12 @@ pub async fn needs_consensus(cx: &Cx, target: &Target) -> Result<bool, PeerError
     Ok(claims.into_iter().any(|claim| claim.is_some()))
 }
 
-/// Completes the proposals for an object row. If all replicas must grant that, no earlier proposal can take effect
-/// afterwards, except those that their writer repeats from memory.
+/// Completes the proposals for an object row. If all replicas must grant that, no earlier proposal
+/// can take effect afterwards, except those that their writer repeats from memory.
 ///
 /// # Errors
-/// A necessary replica does not answer, a proposal must wait for its own writer, or the bucket is deleted.
+/// A necessary replica does not answer, a proposal must wait for its own writer, or the bucket is
+/// deleted.
 pub async fn complete_proposals(
     cx: &Cx,
     target: &Target,

@@ -1,4 +1,5 @@
-//! Reads the current version of an object, and writes new ones. Shared by all operations that write objects.
+//! Reads the current version of an object, and writes new ones. Shared by all operations that write
+//! objects.
 
 mod current;
 
@@ -36,8 +37,9 @@ use crate::{
     version::object_row_ops,
 };
 
-/// Limits the retries of a writer that finds later versions. Each retry means that a concurrent writer succeeded, so
-/// this limit is reached only if a key is written faster than one node can commit.
+/// Limits the retries of a writer that finds later versions. Each retry means that a concurrent
+/// writer succeeded, so this limit is reached only if a key is written faster than one node can
+/// commit.
 const RETRIES_MAX: usize = 64;
 
 /// A new version of an object.
@@ -56,8 +58,8 @@ pub struct ObjectWrite {
     pub invocation_id: Option<u64>,
     /// See [`ObjectRow::predecessors`].
     pub predecessors: Vec<PastWrite>,
-    /// The ID that the client has got already. Only for a plain write of a version with an ID, and later than the
-    /// version that was current at some time during the request.
+    /// The ID that the client has got already. Only for a plain write of a version with an ID, and
+    /// later than the version that was current at some time during the request.
     pub promised: Option<WriteAttempt>,
 }
 
@@ -102,7 +104,8 @@ pub async fn read_stamp(cx: &Cx, target: &Target) -> Result<Stamp, ObjectError> 
     Ok(seen.max(target.read_unsynced_stamp(cx).await?))
 }
 
-/// For [`write_after`]: runs while the data arrives. `None` with a single replica, which needs no stamp.
+/// For [`write_after`]: runs while the data arrives. `None` with a single replica, which needs no
+/// stamp.
 pub async fn read_stamp_if_replicated(
     cx: &Cx,
     target: &Target,
@@ -113,12 +116,13 @@ pub async fn read_stamp_if_replicated(
     read_stamp(cx, target).await.map(Some)
 }
 
-/// Makes `write` the current version. It commits under a new version ID, and retries while it finds a later version. So
-/// an acknowledged write comes after all writes that were acknowledged before it.
+/// Makes `write` the current version. It commits under a new version ID, and retries while it finds
+/// a later version. So an acknowledged write comes after all writes that were acknowledged before
+/// it.
 ///
-/// `body` is the data that the content names, if this request received it. After an error or refusal, the caller
-/// discards it where one replica decides. Among several replicas, nobody does: a row may still name it, and the
-/// collection of intents finds it.
+/// `body` is the data that the content names, if this request received it. After an error or
+/// refusal, the caller discards it where one replica decides. Among several replicas, nobody does:
+/// a row may still name it, and the collection of intents finds it.
 pub async fn write(
     cx: &Cx,
     target: &Target,
@@ -128,8 +132,8 @@ pub async fn write(
     write_after(cx, target, write, body, None).await
 }
 
-/// Like [`write()`], for callers that know the stamp of the current version. They must have read it during the request
-/// ([`read_stamp_if_replicated`]).
+/// Like [`write()`], for callers that know the stamp of the current version. They must have read it
+/// during the request ([`read_stamp_if_replicated`]).
 pub async fn write_after(
     cx: &Cx,
     target: &Target,
@@ -162,11 +166,12 @@ pub struct SelfCopyBase {
     pub read_at: Timestamp,
 }
 
-/// Writes a copy of an object onto itself. Its place is directly after `base` ([`ObjectRow::self_copy`]): a concurrent
-/// write of the object replaces the copy at once. That is a success too, so one commit is enough in every mode.
+/// Writes a copy of an object onto itself. Its place is directly after `base`
+/// ([`ObjectRow::self_copy`]): a concurrent write of the object replaces the copy at once. That is
+/// a success too, so one commit is enough in every mode.
 ///
-/// The batch has a deadline, because a tombstone that replaced the base may be collected a day later. The copy would
-/// then restore the deleted object.
+/// The batch has a deadline, because a tombstone that replaced the base may be collected a day
+/// later. The copy would then restore the deleted object.
 pub async fn write_self_copy(
     cx: &Cx,
     target: &Target,
@@ -181,7 +186,8 @@ pub async fn write_self_copy(
     commit_self_copy(cx, target, &row, write, base.read_at).await
 }
 
-/// Commits the row of a copy onto itself, with the payload, guards and changes of `write`. Its source was read after `read_at`.
+/// Commits the row of a copy onto itself, with the payload, guards and changes of `write`. Its
+/// source was read after `read_at`.
 pub async fn commit_self_copy(
     cx: &Cx,
     target: &Target,
@@ -202,7 +208,8 @@ pub async fn commit_self_copy(
     }
 }
 
-/// The outcome of a write that `guard` has refused: one of the caller's, or one that protects the write's data.
+/// The outcome of a write that `guard` has refused: one of the caller's, or one that protects the
+/// write's data.
 fn refusal_outcome(callers_guards: &[Guard], guard: Guard) -> Result<WriteOutcome, ObjectError> {
     if guard.checks_row_in(Table::Claim) {
         // More replicas are about to decide, and agree on a conditional write of this key.
@@ -219,8 +226,8 @@ fn owns_data(content: &Content) -> bool {
     matches!(content, Content::Blocks(..) | Content::Parts(..))
 }
 
-/// Writes where one replica decides. A losing row would take its blocks or parts with it. So a guard refuses such a
-/// row, and the next attempt names the same data.
+/// Writes where one replica decides. A losing row would take its blocks or parts with it. So a
+/// guard refuses such a row, and the next attempt names the same data.
 async fn write_single_replica(
     cx: &Cx,
     target: &Target,
@@ -235,7 +242,8 @@ async fn write_single_replica(
         if owns_data(&write.content) {
             guards.push(Guard::Newest { key: target.row_key.clone(), version: attempt.version });
         }
-        // After a failure, the caller drops data with an intent. This batch may arrive later than that.
+        // After a failure, the caller drops data with an intent. This batch may arrive later than
+        // that.
         if let Content::Blocks(_, data) = &write.content
             && body.is_none_or(|body| body.intent.is_some())
         {
@@ -254,10 +262,11 @@ async fn write_single_replica(
     Err(ObjectError::Contended)
 }
 
-/// Among several replicas, a row that owns data is committed only once. One replica may apply it while another finds it
-/// superseded, and data is garbage once any replica has superseded its row. The version is later than the latest one on
-/// a quorum, so it comes after every version acknowledged before the request. A version that still supersedes it is
-/// concurrent, and may count as the later one. Other rows are written in this way while a replica is late.
+/// Among several replicas, a row that owns data is committed only once. One replica may apply it
+/// while another finds it superseded, and data is garbage once any replica has superseded its row.
+/// The version is later than the latest one on a quorum, so it comes after every version
+/// acknowledged before the request. A version that still supersedes it is concurrent, and may count
+/// as the later one. Other rows are written in this way while a replica is late.
 async fn write_replicated_once(
     cx: &Cx,
     target: &Target,
@@ -286,8 +295,8 @@ pub(super) async fn commit_once(
         Content::Blocks(_, data) => {
             guards.extend(block_writer::not_dropped_guards(cx.view(), target.position, data.data));
         }
-        // An upload has no maximum age: only an abort ends it, and it was open a moment ago. But the batch must not be
-        // applied after the record of an abort is collected.
+        // An upload has no maximum age: only an abort ends it, and it was open a moment ago. But
+        // the batch must not be applied after the record of an abort is collected.
         Content::Parts(_, parts) => {
             let deadline = cx.now().wall.after(cx.view().config.tombstone_delay / 2);
             let data = parts.upload;
@@ -311,9 +320,9 @@ pub fn is_superseded(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Applied(Applied { superseded_by: Some(_), .. }))
 }
 
-/// Among several replicas, writes a row without data in other rows until it is the latest, but stops once a reader may
-/// have seen it. If too few replicas answer to decide that, the client has to retry, and finds the same row on a
-/// quorum.
+/// Among several replicas, writes a row without data in other rows until it is the latest, but
+/// stops once a reader may have seen it. If too few replicas answer to decide that, the client has
+/// to retry, and finds the same row on a quorum.
 async fn write_replicated_until_latest(
     cx: &Cx,
     target: &Target,
@@ -369,8 +378,9 @@ impl WriteAttempt {
         ObjectRow { slot, lock, date: self.date, ..ObjectRow::new(self.version, content) }
     }
 
-    /// The changes that write the row. In a bucket with versioning, the last try has made a version. It is deleted, and
-    /// not kept under its id, because versions sort by id, and this write comes after the one that superseded it.
+    /// The changes that write the row. In a bucket with versioning, the last try has made a
+    /// version. It is deleted, and not kept under its id, because versions sort by id, and this
+    /// write comes after the one that superseded it.
     pub fn ops(
         self,
         target: &Target,
@@ -460,8 +470,9 @@ pub async fn write_lifting_seal(
     Ok(send_lifting_seal(cx, target, content, guards, send).await?.map(drop))
 }
 
-/// Sends a row with these guards, and one against outdated bucket rules. If the bucket's seal refuses it, lifts the
-/// seal and retries. The inner error is the one of `guards` that has refused it.
+/// Sends a row with these guards, and one against outdated bucket rules. If the bucket's seal
+/// refuses it, lifts the seal and retries. The inner error is the one of `guards` that has refused
+/// it.
 async fn send_lifting_seal<T: Refusable, F: Future<Output = Result<T, PeerError>>>(
     cx: &Cx,
     target: &Target,

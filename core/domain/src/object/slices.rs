@@ -1,4 +1,5 @@
-//! Finds and loads the blocks of a range of an object. Reads block lists page by page, and those of several parts at once.
+//! Finds and loads the blocks of a range of an object. Reads block lists page by page, and those of
+//! several parts at once.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -70,7 +71,8 @@ impl BlockSlice {
     }
 }
 
-/// Iterates over the blocks of a range in order. Keeps a few pages of rows in memory, however long the object is.
+/// Iterates over the blocks of a range in order. Keeps a few pages of rows in memory, however long
+/// the object is.
 #[derive(Debug)]
 pub struct BlockSlices {
     position: Position,
@@ -101,8 +103,8 @@ impl BlockSlices {
         Some(Self::new(position, &source, meta.size, range, &stored.blocks))
     }
 
-    /// `range` must lie within the object of `size` bytes, whose rows are at `position`. `known` is the beginning of
-    /// the block list, if it was read with the object.
+    /// `range` must lie within the object of `size` bytes, whose rows are at `position`. `known` is
+    /// the beginning of the block list, if it was read with the object.
     pub fn new(
         position: Position,
         source: &DataSource,
@@ -142,13 +144,15 @@ impl BlockSlices {
         }
     }
 
-    /// Makes [`Self::next`] fail with `Unreachable` once the task's client has gone. So its retry does not run beside it.
+    /// Makes [`Self::next`] fail with `Unreachable` once the task's client has gone. So its retry
+    /// does not run beside it.
     #[must_use]
     pub fn until_disconnect(self) -> Self {
         Self { ends_at_disconnect: true, ..self }
     }
 
-    /// Takes the pages of a manifest from one holder. Callers that store or judge the result need the quorum.
+    /// Takes the pages of a manifest from one holder. Callers that store or judge the result need
+    /// the quorum.
     #[must_use]
     pub fn for_download(mut self) -> Self {
         if let Some(list) = &mut self.parts {
@@ -168,8 +172,8 @@ impl BlockSlices {
         self.until - self.from
     }
 
-    /// Returns the next slice, or `None` at the end of the range. Fails with `Damaged` if a row is missing: the object
-    /// was overwritten and its data dropped, or the database is damaged.
+    /// Returns the next slice, or `None` at the end of the range. Fails with `Damaged` if a row is
+    /// missing: the object was overwritten and its data dropped, or the database is damaged.
     pub async fn next(&mut self, cx: &Cx) -> Result<Option<BlockSlice>, PeerError> {
         if self.ends_at_disconnect && cx.is_client_gone() {
             return Err(PeerError::Unreachable);
@@ -177,7 +181,8 @@ impl BlockSlices {
         loop {
             let found = self.find_next(cx).await;
             match (&found, &mut self.parts) {
-                // A repeated resharding gives the parts new IDs, so one holder's page may name block lists that are gone.
+                // A repeated resharding gives the parts new IDs, so one holder's page may name
+                // block lists that are gone.
                 (Err(PeerError::Store(_)), Some(list)) if !list.needs_quorum => {
                     list.needs_quorum = true;
                     list.next_page = list.manifest.find_page(self.from);
@@ -239,7 +244,8 @@ impl BlockSlices {
         })
     }
 
-    /// Reads a page of the current run. If that leaves room, it reads rows of the following parts in parallel.
+    /// Reads a page of the current run. If that leaves room, it reads rows of the following parts
+    /// in parallel.
     fn read_rows<'a>(&'a mut self, cx: &'a Cx) -> BoxFuture<'a, Result<(), PeerError>> {
         Box::pin(async move {
             let Self { position, from, until, page_size, .. } = *self;
@@ -252,7 +258,8 @@ impl BlockSlices {
                 if keys.is_empty() {
                     return Vec::new();
                 }
-                // After a failure, each part gets a read of its own, which reports the error if it lasts.
+                // After a failure, each part gets a read of its own, which reports the error if it
+                // lasts.
                 let answer = quorum::read(cx, position, Read::Get(keys)).await;
                 answer.map_or_default(Answer::into_values)
             };
@@ -271,8 +278,9 @@ impl BlockSlices {
         })
     }
 
-    /// The probable rows of the parts after the current run: an index in `runs`, and an offset. Parts have unrelated IDs, so
-    /// no scan covers several. But nearly all blocks of a part have the same length, so their keys can be computed.
+    /// The probable rows of the parts after the current run: an index in `runs`, and an offset.
+    /// Parts have unrelated IDs, so no scan covers several. But nearly all blocks of a part have
+    /// the same length, so their keys can be computed.
     fn guess_later_rows(&self) -> Vec<(usize, u64)> {
         if self.runs[0].guess_offsets(self.until).nth(self.page_size).is_some() {
             return Vec::new();
@@ -281,7 +289,8 @@ impl BlockSlices {
         let known: usize = later.clone().map(|(_, run)| run.rows.len()).sum();
         let guesses =
             later.flat_map(|(at, run)| run.guess_offsets(self.until).map(move |it| (at, it)));
-        // Known rows count only beyond one page, so that memory is bounded and a page of irregular parts can be completed.
+        // Known rows count only beyond one page, so that memory is bounded and a page of irregular
+        // parts can be completed.
         guesses.take(self.page_size.min((2 * self.page_size).saturating_sub(known))).collect()
     }
 }
@@ -309,7 +318,8 @@ impl BlockListCursor {
         Self { data, salt: None, start, end, block_max, next_offset, rows: VecDeque::new() }
     }
 
-    /// Uses rows that are already known, up to the first missing or damaged one. [`BlockListCursor::read_page`] reports that one.
+    /// Uses rows that are already known, up to the first missing or damaged one.
+    /// [`BlockListCursor::read_page`] reports that one.
     fn add_known_rows(&mut self, known: &[(Vec<u8>, Stored)]) {
         let mut end = 0;
         for (row_key, value) in known {
@@ -332,7 +342,8 @@ impl BlockListCursor {
         self.rows.push_back((offset, row));
     }
 
-    /// The offsets of the unread rows before the object's offset `until`, if all blocks have the full length.
+    /// The offsets of the unread rows before the object's offset `until`, if all blocks have the
+    /// full length.
     fn guess_offsets(&self, until: u64) -> impl Iterator<Item = u64> + use<> {
         let end = self.end.min(until).saturating_sub(self.start);
         (self.next_offset..end).step_by(self.block_max.max(1) as usize)
@@ -449,8 +460,8 @@ pub async fn load_slice(
     load_slice_start(cx, slice, u32::MAX, decryptor).await
 }
 
-/// Like [`load_slice`], but asks only for the first pieces that fit into `limit` bytes, and for one at least. If the whole block
-/// arrives anyway, the result is the whole slice.
+/// Like [`load_slice`], but asks only for the first pieces that fit into `limit` bytes, and for one
+/// at least. If the whole block arrives anyway, the result is the whole slice.
 pub fn load_slice_start<'a>(
     cx: &'a Cx,
     slice: BlockSlice,
@@ -478,7 +489,8 @@ pub fn load_slice_start<'a>(
     })
 }
 
-/// The loaded bytes within a slice. `None` unless they reach from its start to the block's offset `end_min`.
+/// The loaded bytes within a slice. `None` unless they reach from its start to the block's offset
+/// `end_min`.
 fn cut_slice(loaded: &LoadedRange, slice: BlockSlice, end_min: u32) -> Option<Bytes> {
     let (offset, plain) = loaded.locate_plain_bytes(slice.block_len)?;
     let start = slice.skip.checked_sub(offset)? as usize;

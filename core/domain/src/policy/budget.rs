@@ -1,9 +1,10 @@
-//! Bounds the work of one decision. Patterns and the values of a request are each limited, but their product is not.
+//! Bounds the work of one decision. Patterns and the values of a request are each limited, but
+//! their product is not.
 
 use std::cell::Cell;
 
-/// The steps of one decision: a few milliseconds. A policy of the largest size needs a hundredth of this for a usual
-/// request.
+/// The steps of one decision: a few milliseconds. A policy of the largest size needs a hundredth of
+/// this for a usual request.
 pub const STEPS_MAX: usize = 1 << 20;
 
 /// Bytes that are searched or copied in the time of one step.

@@ -135,7 +135,8 @@ impl PolicyCondition {
         &self.key
     }
 
-    /// Whether the condition holds only for senders that its values name, so that a statement with it is not public.
+    /// Whether the condition holds only for senders that its values name, so that a statement with
+    /// it is not public.
     #[allow(clippy::wildcard_enum_match_arm, reason = "the others name no sender")]
     pub(super) fn restricts_sender(&self) -> bool {
         let holds_for_others = self.if_exists || self.quantifier == Some(Quantifier::All);
@@ -155,7 +156,8 @@ impl PolicyCondition {
         }
     }
 
-    /// The senders that the condition names exactly, as IDs or ARNs, if it holds for them (`holds`) or for all others.
+    /// The senders that the condition names exactly, as IDs or ARNs, if it holds for them (`holds`)
+    /// or for all others.
     #[allow(clippy::wildcard_enum_match_arm, reason = "the others name no sender")]
     pub(super) fn list_senders(&self, holds: bool) -> Vec<String> {
         if !matches!(self.key, ConditionKey::Username | ConditionKey::PrincipalArn)

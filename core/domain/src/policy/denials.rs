@@ -52,7 +52,8 @@ fn list_denied(policy: &BucketPolicy) -> DeniedPrincipals {
     denied
 }
 
-/// Describes a denial of an unknown principal, if any. A deleted key counts as known: its ID is never used again.
+/// Describes a denial of an unknown principal, if any. A deleted key counts as known: its ID is
+/// never used again.
 pub async fn find_ineffective_deny(
     cx: &Cx,
     policy: &BucketPolicy,
@@ -71,7 +72,8 @@ pub async fn find_ineffective_deny(
         .map(|name| format!("it denies access to {name}, which matches no access key; {REMEDY}")))
 }
 
-/// Reports each bucket whose policy is unreadable or has an ineffective denial. Reads this node's copy only.
+/// Reports each bucket whose policy is unreadable or has an ineffective denial. Reads this node's
+/// copy only.
 pub async fn report_policy_problems(cx: &Cx) {
     // The status is needed most when the database fails.
     let problems = list_policy_problems(cx).await.unwrap_or_else(|error| {

@@ -20,7 +20,8 @@ const VERSION_WITH_VARIABLES: &str = "2012-10-17";
 
 const VERSIONS: [&str; 2] = ["2008-10-17", VERSION_WITH_VARIABLES];
 
-/// A JSON value. Objects keep all their members, so that none is silently replaced by another one of the same name.
+/// A JSON value. Objects keep all their members, so that none is silently replaced by another one
+/// of the same name.
 #[derive(Clone, Debug)]
 enum Json {
     Text(String),

@@ -106,7 +106,8 @@ pub fn is_public(row: &BucketRow) -> Option<bool> {
     Some(BucketPolicy::parse(text, |_| true).is_ok_and(|policy| policy.is_public()))
 }
 
-/// The document without the statements that allow something to everybody; `None` if no other one is left.
+/// The document without the statements that allow something to everybody; `None` if no other one is
+/// left.
 pub fn remove_public_statements(text: &str) -> Result<Option<String>, PolicyError> {
     let policy = BucketPolicy::parse(text, |_| true)?;
     if policy.statements.iter().all(Statement::is_public) {
@@ -171,8 +172,8 @@ impl BucketPolicy {
         document::parse(document, &is_own_bucket)
     }
 
-    /// Decides about one action, named without `s3:`, on the bucket or on the object with this key. A denial has
-    /// precedence over everything that is allowed.
+    /// Decides about one action, named without `s3:`, on the bucket or on the object with this key.
+    /// A denial has precedence over everything that is allowed.
     pub fn evaluate(
         &self,
         action: &str,
@@ -224,7 +225,8 @@ impl BucketPolicy {
         })
     }
 
-    /// Whether no statement can keep this access key from reading or listing any object or version, under any condition.
+    /// Whether no statement can keep this access key from reading or listing any object or version,
+    /// under any condition.
     pub fn hides_nothing_from(&self, key_id: &str) -> bool {
         let names = ["GetObject", "GetObjectVersion", "ListBucket", "ListBucketVersions"];
         let reads = ActionSet::select(|name, _| names.contains(&name));
@@ -235,7 +237,8 @@ impl BucketPolicy {
         })
     }
 
-    /// Whether the policy allows something to everybody, without a condition that restricts the senders.
+    /// Whether the policy allows something to everybody, without a condition that restricts the
+    /// senders.
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(Statement::is_public)
     }

@@ -7,7 +7,8 @@ use super::{
     key::{ConditionKey, RequestValues},
 };
 
-/// A text in which `*` stands for any characters, `?` for one, and `${KEY}` for a value of the request.
+/// A text in which `*` stands for any characters, `?` for one, and `${KEY}` for a value of the
+/// request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pattern(Vec<PatternToken>);
 
@@ -91,7 +92,8 @@ impl Pattern {
         read_fixed_text(&tokens).is_some_and(|wanted| wanted.eq_ignore_ascii_case(text))
     }
 
-    /// `None` if a variable has no value, or if the values are longer than `len`, the length of the text to match.
+    /// `None` if a variable has no value, or if the values are longer than `len`, the length of the
+    /// text to match.
     fn expand_variables(
         &self,
         context: &dyn RequestValues,
@@ -161,8 +163,9 @@ fn parse_variable(inside: &str) -> Result<PatternToken, String> {
     Ok(PatternToken::Variable(Box::new((key, default))))
 }
 
-/// `None` if the text does not match, or the budget is exceeded. The segments before the first `*` and after the last
-/// one are anchored. For each other one, the earliest match is the best, so there is no backtracking.
+/// `None` if the text does not match, or the budget is exceeded. The segments before the first `*`
+/// and after the last one are anchored. For each other one, the earliest match is the best, so
+/// there is no backtracking.
 fn match_tokens(tokens: &[PatternToken], text: &str, budget: &Budget) -> Option<()> {
     budget.spend(0)?;
     let mut segments =

@@ -1,4 +1,5 @@
-//! The quotas that are nearly or wholly used up. One row has them all, so every node knows them without asking another.
+//! The quotas that are nearly or wholly used up. One row has them all, so every node knows them
+//! without asking another.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -41,7 +42,8 @@ pub struct QuotaFinding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaRefusal {
     pub at: Timestamp,
-    /// Its size, with that of all incomplete uploads. A client aborts its upload after a refused part, which cures nothing.
+    /// Its size, with that of all incomplete uploads. A client aborts its upload after a refused
+    /// part, which cures nothing.
     pub bytes: u64,
 }
 

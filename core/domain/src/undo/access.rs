@@ -1,4 +1,5 @@
-//! Whether the settings of a bucket let somebody read a returning object who could not read it before.
+//! Whether the settings of a bucket let somebody read a returning object who could not read it
+//! before.
 //!
 //! Policies are compared as texts, because any other text may allow more.
 
@@ -8,7 +9,8 @@ use mews_store::table::access::BucketRow;
 
 use crate::bucket::public::{PublicAccess, PublicSetting};
 
-/// Describes each setting of `now` that opens the key beyond `then`. Without `then`, the bucket counts as private.
+/// Describes each setting of `now` that opens the key beyond `then`. Without `then`, the bucket
+/// counts as private.
 pub fn list_new_openings(
     then: Option<&BucketRow>,
     now: &BucketRow,
@@ -38,7 +40,8 @@ pub fn list_new_openings(
     openings
 }
 
-/// Whether the bucket may let everybody read this key. Any public policy counts, whatever its resources.
+/// Whether the bucket may let everybody read this key. Any public policy counts, whatever its
+/// resources.
 pub fn is_key_public(row: &BucketRow, key: &[u8], config: &Config) -> bool {
     let settings = PublicAccess::of(row, config).settings;
     settings.iter().any(|setting| *setting == PublicSetting::Policy || serves_key(setting, key))

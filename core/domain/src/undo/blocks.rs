@@ -1,6 +1,8 @@
-//! Lists the blocks of deleted data again, under a new data ID. No block is sent while a write quorum has it.
+//! Lists the blocks of deleted data again, under a new data ID. No block is sent while a write
+//! quorum has it.
 //!
-//! The intent precedes the list, and the list precedes its references. So the intents job finds all that a crash leaves.
+//! The intent precedes the list, and the list precedes its references. So the intents job finds all
+//! that a crash leaves.
 
 use mews_base::{
     id::{Position, VersionId},
@@ -22,8 +24,8 @@ use crate::{
     object::{block_writer, references::Referrer},
 };
 
-/// The bytes that get their references at once. A holder reads and hashes each block that has none, and must answer well
-/// within the timeout of a call.
+/// The bytes that get their references at once. A holder reads and hashes each block that has none,
+/// and must answer well within the timeout of a call.
 pub const CHUNK_BYTES: u64 = 16 << 20;
 
 /// Data that no row names yet. Its intent is open.
@@ -33,8 +35,8 @@ pub struct RelistedData {
     pub intent: IntentRow,
 }
 
-/// Copies the block list of `old_data`, with `size` bytes, to `position`. The row `named_by` will name the new data. After a
-/// failure, the new data is dropped.
+/// Copies the block list of `old_data`, with `size` bytes, to `position`. The row `named_by` will
+/// name the new data. After a failure, the new data is dropped.
 pub async fn relist(
     reader: &SourceReader<'_>,
     (old_data, size): (VersionId, u64),

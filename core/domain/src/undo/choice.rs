@@ -1,4 +1,5 @@
-//! Adds the alternatives to the verdict of the [rule](super::rule): an older version, and a better time.
+//! Adds the alternatives to the verdict of the [rule](super::rule): an older version, and a better
+//! time.
 
 use mews_base::{sort, time::Timestamp};
 use mews_store::table::object::ObjectRow;
@@ -12,14 +13,16 @@ use super::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {
     pub verdict: Verdict,
-    /// Another version that the sources without the trash would give. It returns if that of the verdict is incomplete.
+    /// Another version that the sources without the trash would give. It returns if that of the
+    /// verdict is incomplete.
     pub fallback: Option<Box<Candidate>>,
     /// The verdict has only that other version, for this reason.
     pub shortfall: Option<Omission>,
     /// The key was deleted, and now has the contents of that other version. Either a client has
     /// uploaded them again, or an undo fell back, whose report may never have reached the operator.
     pub may_have_fallen_back: bool,
-    /// No source tells whether the version of the verdict was deleted or overwritten before [`Rule::until`].
+    /// No source tells whether the version of the verdict was deleted or overwritten before
+    /// [`Rule::until`].
     pub is_undated: bool,
 }
 
@@ -52,7 +55,8 @@ impl Verdict {
 }
 
 impl Rule<'_> {
-    /// Depends on no other key, so an interrupted undo chooses the same versions when it is repeated.
+    /// Depends on no other key, so an interrupted undo chooses the same versions when it is
+    /// repeated.
     pub fn choose_versions(&self, record: &KeyRecord) -> Choice {
         let choice = self.decide_with_fallback(record);
         let Some(candidate) = choice.verdict.candidate() else { return choice };
@@ -65,7 +69,8 @@ impl Rule<'_> {
         }
     }
 
-    /// Decides with and without the trash, so that a gap in the trash hides nothing that the snapshots have.
+    /// Decides with and without the trash, so that a gap in the trash hides nothing that the
+    /// snapshots have.
     fn decide_with_fallback(&self, record: &KeyRecord) -> Choice {
         let mut choice = Choice::from(self.decide(record));
         if record.sightings.iter().all(|sighting| sighting.trash().is_none()) {
@@ -113,8 +118,8 @@ impl Rule<'_> {
             || valid.any(|it| self.rank(&it.row) >= rank && is_early_deletion(it))
     }
 
-    /// For a key that was created after the time: its last overwrite with other contents. An undo since then finds the
-    /// contents before it.
+    /// For a key that was created after the time: its last overwrite with other contents. An undo
+    /// since then finds the contents before it.
     pub fn find_rewrite(&self, record: &KeyRecord, verdict: &Verdict) -> Option<Timestamp> {
         if !matches!(
             verdict,

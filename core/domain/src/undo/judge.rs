@@ -33,7 +33,8 @@ pub struct Arrival<'a> {
     pub is_foreign: bool,
     /// The row that its bucket had: see [`Candidate::audience`].
     pub audience: Option<&'a BucketRow>,
-    /// A null version that is not current, and that the write would destroy, because versioning is suspended.
+    /// A null version that is not current, and that the write would destroy, because versioning is
+    /// suspended.
     pub hidden_null: Option<&'a Meta>,
     /// The version may have been withdrawn on purpose after the accident.
     pub is_undated: bool,
@@ -102,7 +103,8 @@ pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgemen
             return Judgement::Exposed(openings);
         }
     }
-    // A public ACL that the bucket ignores today is dropped. Otherwise, enabling ACLs later would make the object public.
+    // A public ACL that the bucket ignores today is dropped. Otherwise, enabling ACLs later would
+    // make the object public.
     let mut acl = effective_acl(target, acl.value);
     if target.public_access_block.value.is_some_and(|block| block.block_acls) {
         acl = Acl::Private;

@@ -1,10 +1,13 @@
-//! Brings deleted and overwritten objects back from the trash and the snapshots of all nodes. See `architecture/undo.md`.
+//! Brings deleted and overwritten objects back from the trash and the snapshots of all nodes. See
+//! `architecture/undo.md`.
 //!
-//! * [`rule`] decides for each key which version should come back, and [`choice`] finds the alternatives.
+//! * [`rule`] decides for each key which version should come back, and [`choice`] finds the
+//!   alternatives.
 //! * `removal` finds the version that the last deletion of the accident removed.
 //! * `overwrite` finds the time at which the contents of a key replaced other contents.
 //! * [`until`] leaves out the versions that have outlived the accident.
-//! * [`judge`] decides whether the target may get that version, and [`access`] whether it would have new readers.
+//! * [`judge`] decides whether the target may get that version, and [`access`] whether it would
+//!   have new readers.
 //! * [`source`] reads its rows from all sources, and [`blocks`] gives its blocks references again.
 
 pub mod access;
@@ -55,7 +58,8 @@ impl Omission {
         Self::new(OmissionKind::TooNew, "its contents are neither in the trash nor in a snapshot")
     }
 
-    /// Whether the version itself lacks something, so that another one may do. A timeout must not choose an older version.
+    /// Whether the version itself lacks something, so that another one may do. A timeout must not
+    /// choose an older version.
     pub fn is_incomplete(&self) -> bool {
         matches!(self.kind, OmissionKind::Lost | OmissionKind::Damaged | OmissionKind::MissingKey)
     }

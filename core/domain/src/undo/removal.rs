@@ -1,5 +1,5 @@
-//! The part of the [rule](super::rule) for [`Rule::as_deleted`]: finds the version that the last deletion of the accident
-//! removed.
+//! The part of the [rule](super::rule) for [`Rule::as_deleted`]: finds the version that the last
+//! deletion of the accident removed.
 
 use std::time::Duration;
 
@@ -93,8 +93,8 @@ impl Rule<'_> {
         })
     }
 
-    /// For an object that returns as it was at [`Rule::since`]: whether the accident may only have overwritten it, so that
-    /// its deletion came later.
+    /// For an object that returns as it was at [`Rule::since`]: whether the accident may only have
+    /// overwritten it, so that its deletion came later.
     pub fn may_be_deleted_later(&self, record: &KeyRecord) -> bool {
         if self.as_deleted || self.until.is_none() {
             return false;
@@ -103,8 +103,8 @@ impl Rule<'_> {
         choice.is_undated || choice.verdict == Verdict::DeletedLater
     }
 
-    /// A client that deletes all versions makes each older one current for a moment. Such a version counts only if a delete
-    /// marker follows it.
+    /// A client that deletes all versions makes each older one current for a moment. Such a version
+    /// counts only if a delete marker follows it.
     fn list_versions<'r>(&self, timeline: &Timeline<'r>) -> Vec<&'r Sighting> {
         let written = timeline.during.iter().copied().filter(|it| it.has_contents());
         let lasting = written.filter(|it| {

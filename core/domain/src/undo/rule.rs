@@ -1,8 +1,9 @@
-//! Decides for one key whether it was deleted or overwritten since a time, and which version it had then.
+//! Decides for one key whether it was deleted or overwritten since a time, and which version it had
+//! then.
 //!
-//! Each row that any source has of the key is a *sighting*. The last sighting from before the time is the state to bring
-//! back. A missing row proves nothing, because the node may have lagged or held other partitions: see
-//! `Rule::has_vanished` for the exception.
+//! Each row that any source has of the key is a *sighting*. The last sighting from before the time
+//! is the state to bring back. A missing row proves nothing, because the node may have lagged or
+//! held other partitions: see `Rule::has_vanished` for the exception.
 
 use mews_base::{
     id::{NodeId, VersionId},
@@ -53,7 +54,8 @@ impl Sighting {
         self.row.content.meta().is_some()
     }
 
-    /// A client that deletes all versions makes each of them current for a moment, even a withdrawn one.
+    /// A client that deletes all versions makes each of them current for a moment, even a withdrawn
+    /// one.
     fn is_uncovered(&self) -> bool {
         self.trash().is_some() && self.row.is_restored()
     }
@@ -91,11 +93,12 @@ impl KeyRecord {
 /// A version that should come back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its best copy, with the tags and the ACL from before [`Rule::since`]. With [`Rule::as_deleted`], from before its deletion.
+    /// Its best copy, with the tags and the ACL from before [`Rule::since`]. With
+    /// [`Rule::as_deleted`], from before its deletion.
     pub sighting: Sighting,
     pub audience: Audience,
-    /// The object returns with older tags than it had last. If the bucket's policy depends on tags, the newer ones may have
-    /// kept the object private.
+    /// The object returns with older tags than it had last. If the bucket's policy depends on tags,
+    /// the newer ones may have kept the object private.
     pub has_outdated_tags: bool,
 }
 
@@ -127,12 +130,15 @@ pub enum Verdict {
     Overwritten {
         candidate: Box<Candidate>,
         present: Box<ObjectRow>,
-        /// With [`Rule::as_deleted`]: the candidate has other contents than the key had at the time.
+        /// With [`Rule::as_deleted`]: the candidate has other contents than the key had at the
+        /// time.
         is_changed: bool,
     },
-    /// It was written since the time, and no source has an earlier object. It is new, or has replaced an unknown one.
+    /// It was written since the time, and no source has an earlier object. It is new, or has
+    /// replaced an unknown one.
     Written {
-        /// The key had an object at the time: the trash tells so, or this is a copy of that object onto itself.
+        /// The key had an object at the time: the trash tells so, or this is a copy of that object
+        /// onto itself.
         has_replaced: bool,
     },
     /// It was deleted before the time: then, if that is known.
@@ -156,10 +162,12 @@ pub struct Rule<'a> {
     pub since: Timestamp,
     /// `None` if all changes up to now belong to the accident.
     pub until: Option<Until>,
-    /// A deleted object returns as its last deletion within the accident found it, and not as it was at `since`.
+    /// A deleted object returns as its last deletion within the accident found it, and not as it
+    /// was at `since`.
     pub as_deleted: bool,
     pub now: Timestamp,
-    /// The trash has expired up to this time. Earlier deletions are a gap, so their keys are not named one by one.
+    /// The trash has expired up to this time. Earlier deletions are a gap, so their keys are not
+    /// named one by one.
     pub horizon: Timestamp,
     /// The node that decides. Its own snapshots are the nearest.
     pub node: NodeId,
@@ -170,7 +178,8 @@ pub struct Rule<'a> {
 }
 
 impl Rule<'_> {
-    /// Ignores the versions from after [`Rule::until`]. [`Rule::choose_versions`] then checks when the chosen one ended.
+    /// Ignores the versions from after [`Rule::until`]. [`Rule::choose_versions`] then checks when
+    /// the chosen one ended.
     pub(super) fn decide(&self, record: &KeyRecord) -> Verdict {
         let sightings = self.select_valid(record);
         let is_earlier = |sighting: &&Sighting| self.is_before(record, &sighting.row);
@@ -261,7 +270,8 @@ impl Rule<'_> {
         }
     }
 
-    /// Whether a damaged row may be the state to bring back. An older version must not take its place unsaid.
+    /// Whether a damaged row may be the state to bring back. An older version must not take its
+    /// place unsaid.
     pub(super) fn is_hidden_by_damage(&self, record: &KeyRecord, intact: &[&Sighting]) -> bool {
         let mut damaged = record.sightings.iter().filter(|sighting| sighting.is_damaged());
         damaged.any(|sighting| match sighting.origin {
@@ -312,14 +322,15 @@ impl Rule<'_> {
         self.date_row(record, row) < self.since
     }
 
-    /// When a row became the current one, by the clocks of the writers. No row is later than its successor.
+    /// When a row became the current one, by the clocks of the writers. No row is later than its
+    /// successor.
     pub(super) fn read_date(&self, record: &KeyRecord, row: &ObjectRow) -> Timestamp {
         let time = if row.is_restored() { row.stamp().wall() } else { row.last_modified() };
         self.find_successor(record, row).map_or(time, |next| next.at.min(time))
     }
 
-    /// When a row became the current one. A time in the future is from a wrong clock, so the oldest snapshot with the row
-    /// stands in.
+    /// When a row became the current one. A time in the future is from a wrong clock, so the oldest
+    /// snapshot with the row stands in.
     pub(super) fn date_row(&self, record: &KeyRecord, row: &ObjectRow) -> Timestamp {
         let time = self.read_date(record, row);
         if time <= self.now {
@@ -329,8 +340,8 @@ impl Rule<'_> {
         snapshots.map(|index| self.snapshots[index].dated).fold(self.now, Timestamp::min)
     }
 
-    /// Orders rows as their writes are ordered. Stamps would not do: a copy onto itself may have a later one than the
-    /// write that has replaced it.
+    /// Orders rows as their writes are ordered. Stamps would not do: a copy onto itself may have a
+    /// later one than the write that has replaced it.
     pub(super) fn rank(&self, row: &ObjectRow) -> (WriteOrder, Option<VersionId>) {
         // A locked version row would outrank all others.
         let unlocked = ObjectRow { lock: None, ..row.clone() };
@@ -338,7 +349,8 @@ impl Rule<'_> {
         if self.bucket.new_version_slot().is_some()
             && let Some(base) = row.base_version()
         {
-            // The version row of a conditional write has only its ID, which is just after its place as an object row.
+            // The version row of a conditional write has only its ID, which is just after its place
+            // as an object row.
             order = order.max(WriteOrder::of(base));
         }
         (order, unlocked.ballot())
@@ -348,8 +360,9 @@ impl Rule<'_> {
         self.bucket.reshard.as_ref().is_some_and(|reshard| sighting.shard >= reshard.first_shard)
     }
 
-    /// Resharding cleans the old shards with ordinary tombstones. One from before the move is a client's, unless the row that
-    /// it has deleted has moved: a slow clock may have dated the cleanup.
+    /// Resharding cleans the old shards with ordinary tombstones. One from before the move is a
+    /// client's, unless the row that it has deleted has moved: a slow clock may have dated the
+    /// cleanup.
     pub(super) fn is_cleanup(&self, record: &KeyRecord, sighting: &Sighting) -> bool {
         let Some(reshard) = &self.bucket.reshard else { return false };
         if sighting.has_contents() || self.is_in_new_shard(sighting) {
@@ -396,8 +409,9 @@ impl Rule<'_> {
             && (version != Version::Null || self.rank(row) < self.rank(tombstone))
     }
 
-    /// Whether a version was deleted before the time, although no source has its tombstone any more: one node had the
-    /// version in a snapshot, and no row of the key in a later one from before the time.
+    /// Whether a version was deleted before the time, although no source has its tombstone any
+    /// more: one node had the version in a snapshot, and no row of the key in a later one from
+    /// before the time.
     pub(super) fn has_vanished(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
         let lacks_key = |index: usize| {
             record.sightings.iter().all(|sighting| sighting.origin != Origin::Snapshot(index))
@@ -414,8 +428,8 @@ impl Rule<'_> {
         })
     }
 
-    /// Whether the node held each key of the earlier snapshot in the later one, too. A layout change and resharding also
-    /// make keys vanish from a node.
+    /// Whether the node held each key of the earlier snapshot in the later one, too. A layout
+    /// change and resharding also make keys vanish from a node.
     fn is_comparable(&self, earlier: &SnapshotSource, later: &SnapshotSource) -> bool {
         let has_same_layout =
             earlier.layout_version != 0 && earlier.layout_version == later.layout_version;
@@ -433,7 +447,8 @@ impl Rule<'_> {
         let version = chosen.row.version;
         let copies = || sightings.iter().copied().filter(|it| it.row.version == version);
         let best = copies().max_by_key(|copy| {
-            // The data of a version row is in use. That of a lagging replica's row may be dropped already.
+            // The data of a version row is in use. That of a lagging replica's row may be dropped
+            // already.
             let (durability, is_near) = match copy.origin {
                 Origin::VersionRow => (3, false),
                 Origin::Snapshot(index) => (2, self.snapshots[index].node == self.node),
@@ -465,7 +480,8 @@ impl Rule<'_> {
         Box::new(Candidate { sighting, audience, has_outdated_tags })
     }
 
-    /// The last value from before the time, or else the first. Tags and ACL are dated separately, perhaps by different clocks.
+    /// The last value from before the time, or else the first. Tags and ACL are dated separately,
+    /// perhaps by different clocks.
     fn choose_value<'v, T: Clone + Default + 'v>(
         time: Timestamp,
         values: impl Iterator<Item = &'v Lww<T>> + Clone,
@@ -483,7 +499,8 @@ impl Rule<'_> {
         }
     }
 
-    /// The one of these snapshots that is closest to the state at the time: the newest from before it, or else the oldest.
+    /// The one of these snapshots that is closest to the state at the time: the newest from before
+    /// it, or else the oldest.
     pub fn choose_snapshot(&self, indices: impl Iterator<Item = usize>) -> Option<usize> {
         let date_of = |index: &usize| self.snapshots[*index].dated;
         let (earlier, later): (Vec<usize>, Vec<usize>) =

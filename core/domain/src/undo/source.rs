@@ -1,7 +1,9 @@
-//! Reads the payload, the block list and the parts of a version that only the trash or snapshots may still have.
+//! Reads the payload, the block list and the parts of a version that only the trash or snapshots
+//! may still have.
 //!
-//! An object row and its dependent rows are written to different quorums, and the nodes take their snapshots at different
-//! times. So the likeliest source is asked first, and then all sources together.
+//! An object row and its dependent rows are written to different quorums, and the nodes take their
+//! snapshots at different times. So the likeliest source is asked first, and then all sources
+//! together.
 
 use std::collections::BTreeMap;
 
@@ -141,7 +143,8 @@ impl SourceReader<'_> {
         let mut sources = match self.origin {
             Origin::Snapshot(index) => vec![Source::Snapshot(index)],
             Origin::Trash(entry) if is_payload => vec![Source::Trash(entry.node)],
-            // A list moves to the trash later than its object row. In the other order, both reads could miss it.
+            // A list moves to the trash later than its object row. In the other order, both reads
+            // could miss it.
             Origin::Trash(entry) => vec![Source::Present, Source::Trash(entry.node)],
             Origin::Replica | Origin::VersionRow => vec![Source::Present],
         };
@@ -155,7 +158,8 @@ impl SourceReader<'_> {
         sources
     }
 
-    /// Asks the sources until `pick` finds the rows in their answers. `payload_of` is the version whose payload `read` gets.
+    /// Asks the sources until `pick` finds the rows in their answers. `payload_of` is the version
+    /// whose payload `read` gets.
     async fn find<T>(
         &self,
         read: Read,

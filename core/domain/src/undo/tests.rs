@@ -68,7 +68,8 @@ struct Case {
 }
 
 impl Case {
-    /// Snapshots 0, 1 and 2 are of one node, from the times 20, 40 and 80. Snapshot 3 is of another node, from 45.
+    /// Snapshots 0, 1 and 2 are of one node, from the times 20, 40 and 80. Snapshot 3 is of another
+    /// node, from 45.
     fn new(rows: Vec<(Origin, ObjectRow)>) -> Self {
         let snapshots = [(1, 20), (1, 40), (1, 80), (2, 45)].map(|(node, time)| SnapshotSource {
             node: NodeId([node; 32]),
@@ -168,7 +169,8 @@ fn each_key_gets_the_last_version_from_before_the_time() {
         (vec![(Snapshot(2), damaged), old(), (Replica, put_at(60))], "overwritten 10"),
         (vec![old(), (Replica, delete_at(45))], "earlier Some(45)"),
         (vec![(Snapshot(0), put_at(10))], "earlier None"),
-        // A clock that was far ahead has dated the object, but a snapshot from before the time has it.
+        // A clock that was far ahead has dated the object, but a snapshot from before the time has
+        // it.
         (vec![(Snapshot(1), put_at(900))], "deleted 900"),
         (vec![(Snapshot(1), put_at(900)), (Replica, put_at(901))], "overwritten 900"),
     ];

@@ -1,4 +1,5 @@
-//! The part of the [rule](super::rule) that reads entries of the trash. Unlike a snapshot, an entry tells when its row ended.
+//! The part of the [rule](super::rule) that reads entries of the trash. Unlike a snapshot, an entry
+//! tells when its row ended.
 
 use mews_base::id::NodeId;
 use mews_store::{
@@ -35,14 +36,16 @@ impl Sighting {
         if let Origin::Trash(origin) = self.origin { Some(origin) } else { None }
     }
 
-    /// The version that this tombstone has deleted by its ID. Such a tombstone is no state of the key.
+    /// The version that this tombstone has deleted by its ID. Such a tombstone is no state of the
+    /// key.
     pub(super) fn purged_version(&self) -> Option<Version> {
         if self.row.content == Content::Deleted { self.trash()?.to_version() } else { None }
     }
 }
 
 impl Rule<'_> {
-    /// The write that has replaced this row as the current one. A replica that lagged knows only a later write.
+    /// The write that has replaced this row as the current one. A replica that lagged knows only a
+    /// later write.
     pub(super) fn find_successor(&self, record: &KeyRecord, row: &ObjectRow) -> Option<Successor> {
         // A version can become current again, so its ID is not enough.
         let is_same_period = |other: &ObjectRow| {
@@ -108,8 +111,8 @@ impl Rule<'_> {
         })
     }
 
-    /// Whether an intact entry tells all that a damaged one on this node could tell: it is from another replica, or its row
-    /// was current at the time.
+    /// Whether an intact entry tells all that a damaged one on this node could tell: it is from
+    /// another replica, or its row was current at the time.
     pub(super) fn replaces_damaged_entry(
         &self,
         record: &KeyRecord,
@@ -122,8 +125,9 @@ impl Rule<'_> {
         entry.node != node || (ends_later && self.is_before(record, &intact.row))
     }
 
-    /// Whether this tombstone suggests that the trash has lost an object. It does not if it is older than the trash reaches,
-    /// or if it has only replaced another tombstone, as a repeated DELETE does.
+    /// Whether this tombstone suggests that the trash has lost an object. It does not if it is
+    /// older than the trash reaches, or if it has only replaced another tombstone, as a repeated
+    /// DELETE does.
     pub(super) fn may_have_deleted_object(
         &self,
         record: &KeyRecord,
@@ -150,15 +154,17 @@ impl Rule<'_> {
         is_dated_earlier && self.had_present_access_sum(record, row)
     }
 
-    /// Dates from two clocks prove no order, so the replicas must have had the present settings when the version ended.
-    /// One replica with other settings refutes the rest, which may have got the successor late.
+    /// Dates from two clocks prove no order, so the replicas must have had the present settings
+    /// when the version ended. One replica with other settings refutes the rest, which may have got
+    /// the successor late.
     fn had_present_access_sum(&self, record: &KeyRecord, row: &ObjectRow) -> bool {
         let copies = record.sightings.iter().filter(|it| it.row.version == row.version);
         let sums: Vec<u64> = copies.filter_map(|it| it.trash()?.successor?.access_sum).collect();
         !sums.is_empty() && sums.iter().all(|sum| *sum == self.bucket.sum_access_stamps())
     }
 
-    /// Whether the key may have been deleted since the time. During resharding, a client's deletion looks like a move.
+    /// Whether the key may have been deleted since the time. During resharding, a client's deletion
+    /// looks like a move.
     pub(super) fn was_deleted_since(&self, record: &KeyRecord) -> bool {
         let mut successors = record.sightings.iter().filter_map(|entry| entry.trash()?.successor);
         successors.any(|successor| successor.is_deletion && successor.at >= self.since)

@@ -1,7 +1,8 @@
 //! The part of the [rule](super::rule) that separates an accident from later changes.
 //!
-//! A version *ends* with its first deletion, delete marker or overwrite. It stays out only on proof that it ended after the
-//! accident. A late tombstone alone is no proof: a repeated DELETE replaces the tombstone of the first one.
+//! A version *ends* with its first deletion, delete marker or overwrite. It stays out only on proof
+//! that it ended after the accident. A late tombstone alone is no proof: a repeated DELETE replaces
+//! the tombstone of the first one.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ use super::rule::{KeyRecord, Origin, Rule, Sighting};
 pub struct Until {
     /// The last moment of the accident.
     pub time: Timestamp,
-    /// The trash and the snapshots of a quorum have no gap after [`Rule::since`], so they have each acknowledged write.
+    /// The trash and the snapshots of a quorum have no gap after [`Rule::since`], so they have each
+    /// acknowledged write.
     pub has_all_writes: bool,
     /// Among this many replicas of a key, one has got each acknowledged write.
     pub quorum: usize,
@@ -37,8 +39,8 @@ impl Rule<'_> {
         self.until.is_some_and(|until| self.date_row(record, row) > until.time)
     }
 
-    /// Splits sightings into those up to the end of the accident, and the later ones. The order of the writes overrules the
-    /// date from a fast clock.
+    /// Splits sightings into those up to the end of the accident, and the later ones. The order of
+    /// the writes overrules the date from a fast clock.
     pub(super) fn split_at_until<'r>(
         &self,
         record: &KeyRecord,
@@ -52,7 +54,8 @@ impl Rule<'_> {
         sightings.into_iter().partition(|it| Some(self.rank(&it.row)) <= last_rank)
     }
 
-    /// Whether no write of this key after [`Rule::since`] can have got lost. Known only with an end of the accident.
+    /// Whether no write of this key after [`Rule::since`] can have got lost. Known only with an end
+    /// of the accident.
     pub(super) fn knows_all_writes(&self, record: &KeyRecord) -> bool {
         self.until.is_some_and(|until| until.has_all_writes)
             && !record.sightings.iter().any(Sighting::is_damaged)
@@ -92,7 +95,8 @@ impl Rule<'_> {
         dates.chain(replaced_at).filter(|date| *date >= self.since).min()
     }
 
-    /// The nodes on which this version was still current after the accident. A single one may have missed its deletion.
+    /// The nodes on which this version was still current after the accident. A single one may have
+    /// missed its deletion.
     fn list_witnesses(
         &self,
         record: &KeyRecord,

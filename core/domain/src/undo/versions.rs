@@ -1,4 +1,5 @@
-//! Adds the present versions of a key to its sightings. In a bucket with versioning, they have what no snapshot has seen.
+//! Adds the present versions of a key to its sightings. In a bucket with versioning, they have what
+//! no snapshot has seen.
 
 use mews_base::id::BucketId;
 use mews_cluster::{effect::PeerError, task::Cx};
@@ -37,7 +38,8 @@ pub async fn add_versions(
     let mut pager = Pager::quorum(cx, target.position, Table::Object, range).limit(ROWS_PER_READ);
     let mut later_contents = Vec::new();
     let sight = |row| Sighting { origin: Origin::VersionRow, shard: target.shard, row };
-    // The last skipped row has replaced the next older version, and so dates the end of that version.
+    // The last skipped row has replaced the next older version, and so dates the end of that
+    // version.
     let mut skipped: Option<Sighting> = None;
     let mut has_removed_version = false;
     while let Some((row_key, value)) = pager.next_row().await? {
@@ -56,7 +58,8 @@ pub async fn add_versions(
         // The null version comes first, whatever its age.
         let is_in_order = id.is_some();
         if is_in_order && !is_earlier {
-            // A key may have millions of versions. Only the last two contents matter, and those below the last delete marker.
+            // A key may have millions of versions. Only the last two contents matter, and those
+            // below the last delete marker.
             let is_removed = skipped.as_ref().is_some_and(|next| {
                 !next.has_contents() && !rule.is_after_accident(record, &next.row)
             });

@@ -1,9 +1,11 @@
-//! Fetches blocks from other nodes: those of a new partition, and those whose file is lost or damaged.
+//! Fetches blocks from other nodes: those of a new partition, and those whose file is lost or
+//! damaged.
 //!
-//! [`Table::Fetch`] lists the blocks to check. Hooks, the scrub, reads, repairs and [`presence`] add to it. A block that is needed
-//! here and has no sound file is fetched from one of its [sources]. If no node provides the block, it gets a
-//! row in [`Table::BlockError`]. It is retried after a minute, then after two, and in the end every hour. A block that
-//! this node cannot store stays in the queue, because operators take an error for a possible loss.
+//! [`Table::Fetch`] lists the blocks to check. Hooks, the scrub, reads, repairs and [`presence`]
+//! add to it. A block that is needed here and has no sound file is fetched from one of its
+//! [sources]. If no node provides the block, it gets a row in [`Table::BlockError`]. It is retried
+//! after a minute, then after two, and in the end every hour. A block that this node cannot store
+//! stays in the queue, because operators take an error for a possible loss.
 
 mod failure;
 mod feed;
@@ -52,7 +54,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The wait after a holder had too much to send.
 const BUSY_WAIT: Duration = Duration::from_secs(5);
 
-/// A run gives up after writes to more folders than this have failed: then it is the disk, and not a folder.
+/// A run gives up after writes to more folders than this have failed: then it is the disk, and not
+/// a folder.
 const FAILED_FOLDERS_MAX: usize = 2;
 
 pub(crate) const PROGRESS_ROW: MetaRow<FetchedRow> = MetaRow::new(MetaKey::Fetched);
@@ -80,12 +83,14 @@ struct FetchRun<'a> {
     slice: TimeSlice,
     /// It is not specific to any block, so the remaining ones stay in the queue.
     stop_reason: OnceLock<PeerError>,
-    /// Folders that have rejected a block, by the first byte of its hash. Their other blocks are not worth a transfer.
+    /// Folders that have rejected a block, by the first byte of its hash. Their other blocks are
+    /// not worth a transfer.
     failed_folders: [OnceLock<(u8, PeerError)>; FAILED_FOLDERS_MAX],
 }
 
-/// Checks the queued blocks for one time slice. Once the disk is full or no other node is reachable, it fetches nothing
-/// more, and only dequeues the blocks that are present or not needed. Then the run fails with that reason.
+/// Checks the queued blocks for one time slice. Once the disk is full or no other node is
+/// reachable, it fetches nothing more, and only dequeues the blocks that are present or not needed.
+/// Then the run fails with that reason.
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     // A check that fails must not hold up the queue.
     let checked = presence::run_due_check(cx).await;
@@ -131,8 +136,9 @@ pub(crate) async fn load_progress(cx: &Cx) -> Result<FetchedRow, PeerError> {
     Ok(load_progress_row(cx, &PROGRESS_ROW, warning).await?.unwrap_or_default())
 }
 
-/// Queues failed blocks again whose retry delay is over, or whose holder is back. While many blocks cannot be fetched, each run reads all their
-/// rows, of some 200 bytes each, with a rest after each page.
+/// Queues failed blocks again whose retry delay is over, or whose holder is back. While many blocks
+/// cannot be fetched, each run reads all their rows, of some 200 bytes each, with a rest after each
+/// page.
 async fn requeue_failed(cx: &Cx) -> Result<(), PeerError> {
     let view = cx.view();
     let mut pager = Pager::local(cx, Table::BlockError, key::ALL);
@@ -197,8 +203,8 @@ impl FetchRun<'_> {
         FetchOutcome::Postponed
     }
 
-    /// Checks a block and removes it from the queue. If the database or the disk fails, so does the run: blocks that cannot
-    /// be stored are not worth a transfer each.
+    /// Checks a block and removes it from the queue. If the database or the disk fails, so does the
+    /// run: blocks that cannot be stored are not worth a transfer each.
     async fn process_block(
         &self,
         block: Hash,
@@ -259,7 +265,8 @@ impl FetchRun<'_> {
             Err(error) => return Err(error),
         }
         if !inspect::is_held(cx.view(), block) {
-            // Keep an error row: a layout may return the partition before the reference is offloaded.
+            // Keep an error row: a layout may return the partition before the reference is
+            // offloaded.
             return Ok(FetchOutcome::Failed { reason: FailureReason::Moved });
         }
         if self.stop_reason.get().is_some() {
@@ -280,7 +287,8 @@ impl FetchRun<'_> {
         };
         let len = payload.len();
         let received = payload.stored_len();
-        // If the block is no longer needed by now, its file is an orphan, which `job::orphans` finds.
+        // If the block is no longer needed by now, its file is an orphan, which `job::orphans`
+        // finds.
         let held = Guard::Held { block };
         let then = dequeue_batch(cx, block, value.clone()).with_guard(held);
         match cx.store_block(cx.view().node, compress_if_configured(cx.view(), payload), then).await
@@ -309,7 +317,8 @@ impl FetchRun<'_> {
     ) -> Result<(), PeerError> {
         let Self { cx, .. } = *self;
         let row_key = key::block_count(block);
-        // The last reference may have gone during the fetch. Its hook removes only the errors that exist by then.
+        // The last reference may have gone during the fetch. Its hook removes only the errors that
+        // exist by then.
         let count = get_value(cx, Table::BlockCount, &row_key).await?;
         if !is_referenced(cx, block).await? {
             return cx.commit(cx.view().node, dequeue_batch(cx, block, value)).await.map(drop);
@@ -322,7 +331,8 @@ impl FetchRun<'_> {
         let now = cx.own_time().date();
         let errors = before.as_ref().map_or(0, |row| row.errors).saturating_add(1);
         let first_failure = before.map_or(now, |row| row.first_failure.min(now));
-        // Reads and returning holders cause early attempts. Those must not turn a short outage into an hour's wait.
+        // Reads and returning holders cause early attempts. Those must not turn a short outage into
+        // an hour's wait.
         let outage = Duration::from_millis(now.0 - first_failure.0);
         let wait = retry_delay(errors).min(BACKOFF.first + outage);
         // The log has one line for a node that is down, and needs none for each of its blocks.
@@ -366,7 +376,8 @@ enum FetchOutcome {
     NotNeeded,
     /// Its file is sound and durable.
     Sound,
-    /// It was fetched and stored, and has left the queue. Its `len` plain bytes took `received` bytes on the line.
+    /// It was fetched and stored, and has left the queue. Its `len` plain bytes took `received`
+    /// bytes on the line.
     Fetched { len: u32, received: u32 },
     /// No node provided it.
     Failed { reason: FailureReason },
@@ -389,7 +400,8 @@ fn record_metrics(view: &View, outcome: &FetchOutcome, took: Duration) {
     }
 }
 
-/// Removes a block from the queue and from the list of errors, unless it has been queued again meanwhile.
+/// Removes a block from the queue and from the list of errors, unless it has been queued again
+/// meanwhile.
 fn dequeue_batch(cx: &Cx, block: Hash, value: Stored) -> Batch {
     let key = key::block_count(block);
     let ops = vec![remove_op(Table::Fetch, key.clone()), remove_op(Table::BlockError, key.clone())];

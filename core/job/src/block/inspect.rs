@@ -1,5 +1,5 @@
-//! Block operations for operators, as functions over effects: show the state of a block, list blocks that could not be
-//! fetched, retry them.
+//! Block operations for operators, as functions over effects: show the state of a block, list
+//! blocks that could not be fetched, retry them.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ pub const REFS_MAX: usize = 1000;
 /// Blocks per page of [`list_errors`].
 pub const ERRORS_PER_PAGE: usize = 1000;
 
-/// During a fetch, the errors are counted each second. With more than these, some 2 MB, their reasons are not read then.
+/// During a fetch, the errors are counted each second. With more than these, some 2 MB, their
+/// reasons are not read then.
 const ERRORS_READ_OFTEN_MAX: u64 = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,8 +95,8 @@ pub async fn select_known(cx: &Cx, blocks: Vec<Hash>) -> Result<Vec<Hash>, PeerE
     Ok(blocks.into_iter().zip(counts).filter_map(|(block, count)| count.map(|_| block)).collect())
 }
 
-/// Blocks that could not be fetched, after `after` in order of hash: at most [`ERRORS_PER_PAGE`], without those that
-/// were [given up](give_up).
+/// Blocks that could not be fetched, after `after` in order of hash: at most [`ERRORS_PER_PAGE`],
+/// without those that were [given up](give_up).
 pub async fn list_errors(
     cx: &Cx,
     after: Option<Hash>,
@@ -125,8 +126,9 @@ pub async fn queue_retry(cx: &Cx, blocks: &[Hash]) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// Stops counting lost blocks that no object contains. Their references may outlive the objects by a month, and must stay: a
-/// node that was declared lost may return with both an object and its blocks.
+/// Stops counting lost blocks that no object contains. Their references may outlive the objects by
+/// a month, and must stay: a node that was declared lost may return with both an object and its
+/// blocks.
 pub async fn give_up(cx: &Cx, blocks: &[Hash]) -> Result<(), PeerError> {
     let mut ops = Vec::new();
     for row_key in blocks.iter().map(|block| key::block_count(*block)) {
@@ -159,7 +161,8 @@ pub async fn retry_all(cx: &Cx) -> Result<u64, PeerError> {
     }
 }
 
-/// The progress of fetching this node's missing blocks, with estimates of the bytes and the time left.
+/// The progress of fetching this node's missing blocks, with estimates of the bytes and the time
+/// left.
 pub async fn read_resync_progress(cx: &Cx) -> Result<FetchProgress, PeerError> {
     // First, so that the counts include all blocks that a passed check has queued.
     let check = super::presence::read_state(cx).await?;
@@ -210,7 +213,8 @@ async fn count_failed_blocks(cx: &Cx) -> Result<u64, PeerError> {
     Ok(count)
 }
 
-/// The rows of [`Table::BlockError`] in partitions that have moved to other nodes. This node does not lack their blocks.
+/// The rows of [`Table::BlockError`] in partitions that have moved to other nodes. This node does
+/// not lack their blocks.
 async fn count_moved(cx: &Cx) -> Result<u64, PeerError> {
     let mut count = 0;
     for range in list_released_ranges(cx.view()) {

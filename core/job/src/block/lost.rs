@@ -1,7 +1,8 @@
-//! Finds the objects and versions of the whole cluster whose data no reachable node has. It changes nothing.
+//! Finds the objects and versions of the whole cluster whose data no reachable node has. It changes
+//! nothing.
 //!
-//! It asks the nodes for each block's file. Their lists of failed fetches would miss the blocks that they have not tried
-//! yet, and those whose references are lost too.
+//! It asks the nodes for each block's file. Their lists of failed fetches would miss the blocks
+//! that they have not tried yet, and those whose references are lost too.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -193,7 +194,8 @@ async fn check_row(
     };
     let position = parse_position(Table::Object, row_key)?;
     let slices = || BlockSlices::new(position, &source, size, 0..size, &[]);
-    // One replica's lists usually prove the object complete, which saves the round trips to a quorum.
+    // One replica's lists usually prove the object complete, which saves the round trips to a
+    // quorum.
     if let Ok(None) = find_loss(nearest, slices(), failed_nodes).await {
         return Ok(Verdict::Complete);
     }
@@ -238,7 +240,8 @@ async fn find_loss(
     }
 }
 
-/// Whether each block has a file on a connected node. Asks its holders first, and then all others, as a fetch does.
+/// Whether each block has a file on a connected node. Asks its holders first, and then all others,
+/// as a fetch does.
 pub async fn find_files(
     cx: &Cx,
     mut missing: Vec<Hash>,

@@ -1,4 +1,5 @@
-//! Keeps block files complete and sound: fetches missing ones, verifies all, and purges those that are lost.
+//! Keeps block files complete and sound: fetches missing ones, verifies all, and purges those that
+//! are lost.
 
 pub(super) mod fetch;
 pub mod inspect;

@@ -1,5 +1,5 @@
-//! Checks that the referenced blocks have files, and queues the others to be fetched. Until the check that is due has
-//! passed, the node counts as incomplete.
+//! Checks that the referenced blocks have files, and queues the others to be fetched. Until the
+//! check that is due has passed, the node counts as incomplete.
 //!
 //! | check | looks for | is due after |
 //! |---|---|---|
@@ -90,7 +90,8 @@ pub(super) async fn read_state(cx: &Cx) -> Result<BlockCheck, PeerError> {
     })
 }
 
-/// Requests a quick check, because a file was missing, and that is rarely the only one. The disks are awake then anyway.
+/// Requests a quick check, because a file was missing, and that is rarely the only one. The disks
+/// are awake then anyway.
 pub(super) fn request_check_op() -> Op {
     REQUEST_ROW.set_op(&true)
 }
@@ -256,7 +257,8 @@ async fn passes_quick_check(cx: &Cx, dirs: &DirIdentities) -> Result<bool, PeerE
     Ok(true)
 }
 
-/// Whether a block that had no file is still referenced, is not queued to be fetched, and has not arrived since.
+/// Whether a block that had no file is still referenced, is not queued to be fetched, and has not
+/// arrived since.
 async fn is_unknown_loss(cx: &Cx, block: Hash) -> Result<bool, PeerError> {
     if !is_referenced(cx, block).await? {
         return Ok(false);

@@ -33,7 +33,8 @@ pub const REFS_MAX: usize = 10_000;
 /// References per read. The pages of all blocks of a purge are in memory at once.
 const REFS_PER_READ: usize = 1000;
 
-/// The least share of a request's concurrent calls that a shard takes, because its scans have large pages.
+/// The least share of a request's concurrent calls that a shard takes, because its scans have large
+/// pages.
 const SHARD_WEIGHT_MIN: usize = flow::CONCURRENT_CALLS / 16;
 
 /// The objects and uploads that a preview names. It counts all.
@@ -107,7 +108,8 @@ pub enum Survival {
     Unknown(NodeId, PeerError),
 }
 
-/// Asks each node that may have the block for it. `None` if all of them say that they have no sound copy.
+/// Asks each node that may have the block for it. `None` if all of them say that they have no sound
+/// copy.
 pub async fn find_survival(cx: &Cx, block: Hash) -> Option<Survival> {
     let mut unknown = None;
     for node in cx.view().ring.sources(Position::of_block(block)) {
@@ -134,8 +136,9 @@ pub async fn preview_purge(cx: &Cx, blocks: &[Hash]) -> Result<Purge, PeerError>
     run_purge(cx, blocks, Mode::Preview(NAMES_MAX)).await
 }
 
-/// Deletes every object that contains one of these blocks, and aborts every open upload that does. Reads all index rows of
-/// the shards that these are in, once. After an error, what was purged stays purged, and the purge may be repeated.
+/// Deletes every object that contains one of these blocks, and aborts every open upload that does.
+/// Reads all index rows of the shards that these are in, once. After an error, what was purged
+/// stays purged, and the purge may be repeated.
 pub async fn purge_blocks(cx: &Cx, blocks: &[Hash]) -> Result<Purge, PeerError> {
     run_purge(cx, blocks, Mode::Delete).await
 }
@@ -286,7 +289,8 @@ async fn delete_row(cx: &Cx, position: Position, row: &AffectedRow) -> Result<bo
 
 async fn may_delete(cx: &Cx, row_key: &[u8], row: &ObjectRow) -> Result<bool, PeerError> {
     if !key::is_version(row_key) && row.slot.is_some() {
-        // The row that keeps this version follows. Once it is deleted, an older version may become current again.
+        // The row that keeps this version follows. Once it is deleted, an older version may become
+        // current again.
         return Ok(false);
     }
     let now = LockTime::read(cx, row.lock).await?;
@@ -304,7 +308,8 @@ async fn may_delete(cx: &Cx, row_key: &[u8], row: &ObjectRow) -> Result<bool, Pe
     Ok(!is_locked(now))
 }
 
-/// Deletes the version in this row, unless it was locked or has changed meanwhile. Returns whether it did.
+/// Deletes the version in this row, unless it was locked or has changed meanwhile. Returns whether
+/// it did.
 async fn delete_version(
     cx: &Cx,
     position: Position,

@@ -1,10 +1,12 @@
 //! Reads and verifies every block periodically, because disks lose data that is never read.
 //!
-//! A pass takes as long as the operator has set, however large the store is. Hashes are evenly distributed, so after a
-//! third of that time, the scrub should be through a third of all possible hashes. It catches up in one batch a day, so
-//! that the disks can sleep in between. A row stores the position, and the scrub continues from there after a restart.
+//! A pass takes as long as the operator has set, however large the store is. Hashes are evenly
+//! distributed, so after a third of that time, the scrub should be through a third of all possible
+//! hashes. It catches up in one batch a day, so that the disks can sleep in between. A row stores
+//! the position, and the scrub continues from there after a restart.
 //!
-//! After a fetch, the job also makes a quick check of the files (`presence`), because a lost disk cannot wait for the end of a pass.
+//! After a fetch, the job also makes a quick check of the files (`presence`), because a lost disk
+//! cannot wait for the end of a pass.
 
 mod lag;
 
@@ -86,7 +88,8 @@ impl ScrubRow {
         }
     }
 
-    /// Where the pass should be by now: the first hash that need not be checked yet, or `None` for all of them.
+    /// Where the pass should be by now: the first hash that need not be checked yet, or `None` for
+    /// all of them.
     fn scheduled_hash(&self, now: Timestamp, interval: Duration) -> Option<Hash> {
         let elapsed = u128::from(now.0.saturating_sub(self.started.0));
         let share = (elapsed << 64) / interval.as_millis().max(1);
@@ -101,8 +104,8 @@ impl ScrubRow {
         if self.ended { 10 } else { self.after.map_or(0, |hash| hash.0[0] / 26) }
     }
 
-    /// Whether the interval of a complete pass is over. Also if the pass began under a wrong clock: it would wait for that
-    /// date, or read all blocks at once to catch up.
+    /// Whether the interval of a complete pass is over. Also if the pass began under a wrong clock:
+    /// it would wait for that date, or read all blocks at once to catch up.
     fn is_new_pass_due(&self, now: Timestamp, interval: Duration) -> bool {
         let is_misdated = now < self.started || (now.is_set() && !self.started.is_set());
         is_misdated || (self.ended && now >= self.started.after(interval))
@@ -134,7 +137,8 @@ pub struct ScrubStatus {
     /// Damaged and missing blocks in this pass.
     pub bad_blocks: u64,
     pub paused_until: Option<Timestamp>,
-    /// The remaining time of the pass: by its schedule, or extrapolated from its speed if an operator started it.
+    /// The remaining time of the pass: by its schedule, or extrapolated from its speed if an
+    /// operator started it.
     pub time_left: Option<Duration>,
 }
 
@@ -166,8 +170,8 @@ impl ScrubControl {
         self.paused_until.is_some_and(|until| until.is_pending(now, PAUSE_MAX))
     }
 
-    /// Without the commands that a wrong clock has dated in the future. They would restart or cancel each pass until
-    /// then.
+    /// Without the commands that a wrong clock has dated in the future. They would restart or
+    /// cancel each pass until then.
     fn without_misdated(self, now: Timestamp) -> Self {
         Self {
             start: self.start.filter(|at| *at <= now),

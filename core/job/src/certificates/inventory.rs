@@ -98,8 +98,8 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// Whether a certificate is foreign, and older than this node's configuration. If nodes also replaced newer ones,
-    /// those with different authorities would order in turn, for ever.
+    /// Whether a certificate is foreign, and older than this node's configuration. If nodes also
+    /// replaced newer ones, those with different authorities would order in turn, for ever.
     pub fn is_superseded(&self, certificate: &CertificateSummary) -> bool {
         let is_older = |issuance: &Issuance| {
             issuance.obtained < self.started || self.latest_time.is_misdated(issuance.obtained)
@@ -118,8 +118,8 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// Whether the failures and the delay of an order are those of an earlier authority, by the rule of
-    /// [`Self::is_superseded`], or of a clock that was ahead.
+    /// Whether the failures and the delay of an order are those of an earlier authority, by the
+    /// rule of [`Self::is_superseded`], or of a clock that was ahead.
     pub fn is_order_superseded(&self, order: &OrderState) -> bool {
         let is_foreign = order
             .directory
@@ -134,7 +134,8 @@ impl<'a> Inventory<'a> {
     }
 }
 
-/// Reads this node's rows of one kind. Those of a thousand websites have some 100 KiB without their certificates.
+/// Reads this node's rows of one kind. Those of a thousand websites have some 100 KiB without their
+/// certificates.
 async fn visit_settings<T: Serialize + DeserializeOwned>(
     cx: &Cx,
     setting: &ClusterSetting<T>,

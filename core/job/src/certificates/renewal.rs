@@ -1,5 +1,5 @@
-//! Moves the renewal of a certificate: to the time that its authority suggests (ARI, RFC 9773), or to the present for
-//! an operator.
+//! Moves the renewal of a certificate: to the time that its authority suggests (ARI, RFC 9773), or
+//! to the present for an operator.
 
 use std::time::Duration;
 
@@ -71,7 +71,8 @@ pub(super) async fn check_renewal_info(
     Ok(())
 }
 
-/// Reports the renewals that have failed for a day: weeks before a certificate of 90 days is about to expire.
+/// Reports the renewals that have failed for a day: weeks before a certificate of 90 days is about
+/// to expire.
 pub(super) async fn report_failures(cx: &Cx, inventory: &Inventory<'_>) {
     let failing = inventory.domains.iter().filter_map(|(name, state)| {
         let error = state.certificate.as_ref().and(state.order.error.as_ref())?;
@@ -101,7 +102,8 @@ fn needs_check(cx: &Cx, plan: &RenewalPlan) -> bool {
     plan.renew_at != Some(Timestamp(0)) && !cx.view().is_pending(plan.next_check, cx.now(), DAY)
 }
 
-/// Stores the result of a check. A plan that an operator or another node has stored meanwhile stays.
+/// Stores the result of a check. A plan that an operator or another node has stored meanwhile
+/// stays.
 async fn update_plan(cx: &Cx, name: &str, plan: &RenewalPlan) -> Result<(), PeerError> {
     let updated = edit_setting(cx, &RENEWAL_PLANS, name, |row| {
         let old = RENEWAL_PLANS.parse(row)?.filter(|old| old.certificate == plan.certificate);
@@ -118,7 +120,8 @@ async fn update_plan(cx: &Cx, name: &str, plan: &RenewalPlan) -> Result<(), Peer
     updated.await.map(drop)
 }
 
-/// A time in the suggested window. It follows from the certificate's hash, so that all nodes and checks agree.
+/// A time in the suggested window. It follows from the certificate's hash, so that all nodes and
+/// checks agree.
 fn choose_renewal_time(certificate: &CertificateSummary, info: &RenewalInfo) -> Timestamp {
     let random = u64::from_str_radix(&certificate.id, 16).unwrap_or_default();
     let offset = random.checked_rem(info.end.0.saturating_sub(info.start.0)).unwrap_or_default();

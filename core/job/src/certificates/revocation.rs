@@ -8,8 +8,9 @@ use mews_domain::{bucket::find::RowSource, certificate::ACCOUNTS};
 
 use super::{OrderError, read_certificate, register_account, write_setting};
 
-/// Replaces the account, whose authorizations would get a thief new certificates. Returns the URL of the new one, and
-/// the authority's refusal to deactivate the old one: the thief may have changed its key.
+/// Replaces the account, whose authorizations would get a thief new certificates. Returns the URL
+/// of the new one, and the authority's refusal to deactivate the old one: the thief may have
+/// changed its key.
 pub async fn replace_account(
     cx: &Cx,
     authority: &Authority,

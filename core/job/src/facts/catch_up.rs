@@ -1,7 +1,8 @@
 //! Proves that this node has all rows and blocks that were written before a round began.
 //!
-//! One row goes from job to job. A sync that begins later pulls the rows from a read quorum. Then the fetch makes one
-//! pass over its queue, in order of hash. That pass ends even if the queue never becomes empty.
+//! One row goes from job to job. A sync that begins later pulls the rows from a read quorum. Then
+//! the fetch makes one pass over its queue, in order of hash. That pass ends even if the queue
+//! never becomes empty.
 
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::meta::MetaRow;
@@ -57,12 +58,14 @@ impl Step {
         Self::read(cx, true).await
     }
 
-    /// The key at which the fetch begins. From the first key, it would never reach the last ones while the queue is long.
+    /// The key at which the fetch begins. From the first key, it would never reach the last ones
+    /// while the queue is long.
     pub(crate) fn first_key(&self) -> Vec<u8> {
         self.0.as_ref().and_then(|(_, row)| row.next.clone()).unwrap_or_default()
     }
 
-    /// Records the end of a page of the fetch. If one of its blocks is still queued, the next run begins there.
+    /// Records the end of a page of the fetch. If one of its blocks is still queued, the next run
+    /// begins there.
     pub(crate) async fn end_page(
         &mut self,
         cx: &Cx,
@@ -83,7 +86,8 @@ impl Step {
         Ok(())
     }
 
-    /// Stores the key at which the fetch continues. Without `next`, removes the row, which means that the node has caught up.
+    /// Stores the key at which the fetch continues. Without `next`, removes the row, which means
+    /// that the node has caught up.
     async fn save(&mut self, cx: &Cx, next: Option<Vec<u8>>) -> Result<(), PeerError> {
         let Some((value, before)) = self.0.take() else { return Ok(()) };
         let row = next.map(|next| CatchUp { next: Some(next), ..before.clone() });

@@ -1,9 +1,10 @@
 //! Damaged rows that this node cannot pass on, and that no other node has.
 //!
-//! A layout change completes without such a *withheld* row, so the new holders lack it, and the block that it refers to.
+//! A layout change completes without such a *withheld* row, so the new holders lack it, and the
+//! block that it refers to.
 //!
-//! **Invariant:** the node records and gossips that before a peer or a hand-over continues without the row. The record
-//! stays until a salvage, or until a repair of tables has found no damage.
+//! **Invariant:** the node records and gossips that before a peer or a hand-over continues without
+//! the row. The record stays until a salvage, or until a repair of tables has found no damage.
 
 use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx, view::View};
 use mews_domain::meta;
@@ -15,13 +16,15 @@ use mews_store::{
 
 use crate::rows::full_row_read;
 
-/// Reports the damaged rows among those that a peer's sync has asked for in vain. The others were deleted meanwhile.
+/// Reports the damaged rows among those that a peer's sync has asked for in vain. The others were
+/// deleted meanwhile.
 ///
 /// # Errors
 /// The damage is not on record. The peer must then get no answer.
 pub async fn report_unsent_rows(cx: &Cx, table: Table, keys: &[RowKey]) -> Result<(), PeerError> {
     for row_key in keys {
-        // The read records the damage. With other replicas, the repair of tables then looks for a sound row.
+        // The read records the damage. With other replicas, the repair of tables then looks for a
+        // sound row.
         if is_damaged_here(cx, table, row_key).await && is_only_replica(cx.view(), table, row_key) {
             return record_withholding(cx).await;
         }
@@ -44,7 +47,8 @@ fn is_only_replica(view: &View, table: Table, row_key: &[u8]) -> bool {
     sets.iter().any(|set| set.nodes == [view.node])
 }
 
-/// Records and gossips that this node withholds a row. That also launches the repair of tables, which counts and names such rows.
+/// Records and gossips that this node withholds a row. That also launches the repair of tables,
+/// which counts and names such rows.
 pub(crate) async fn record_withholding(cx: &Cx) -> Result<(), PeerError> {
     let now = cx.own_time().date();
     let mark = Batch::new(now, vec![meta::WITHHELD.set_op(&true)]);
@@ -61,7 +65,8 @@ pub(crate) async fn is_withholding(cx: &Cx) -> Result<bool, PeerError> {
     Ok(meta::DAMAGED_COUNT.exists(cx).await? && meta::WITHHELD.exists(cx).await?)
 }
 
-/// The number of damaged rows in the status. A withheld row counts at once, because the repair of tables may take days to reach it.
+/// The number of damaged rows in the status. A withheld row counts at once, because the repair of
+/// tables may take days to reach it.
 pub(crate) async fn count_reported_rows(cx: &Cx) -> Result<u64, PeerError> {
     match read_damage_count(cx).await? {
         None => Ok(0),
@@ -70,8 +75,9 @@ pub(crate) async fn count_reported_rows(cx: &Cx) -> Result<u64, PeerError> {
     }
 }
 
-/// The number of damaged rows that the last repair of tables left. `Some(0)` if another damaged row was read since, or if the
-/// count's own row is damaged: an error would keep the repair of tables from ever running.
+/// The number of damaged rows that the last repair of tables left. `Some(0)` if another damaged row
+/// was read since, or if the count's own row is damaged: an error would keep the repair of tables
+/// from ever running.
 pub(crate) async fn read_damage_count(cx: &Cx) -> Result<Option<u64>, PeerError> {
     Ok(meta::DAMAGED_COUNT.read(cx).await?.map(Stored::sound_or_default))
 }

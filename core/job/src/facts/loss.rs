@@ -9,8 +9,8 @@ use mews_store::{Op, Stored, snapshots::SalvageRow, table::names::MetaKey};
 
 use crate::rows::commit_local;
 
-/// When this node gave up nodes that may have had the only copies of recent writes. It stays until the operator
-/// confirms it.
+/// When this node gave up nodes that may have had the only copies of recent writes. It stays until
+/// the operator confirms it.
 pub(crate) const GIVEN_UP_ROW: MetaRow<Timestamp> = MetaRow::new(MetaKey::GivenUp);
 
 pub(crate) fn record_loss(at: Timestamp, cause: &str) -> Op {

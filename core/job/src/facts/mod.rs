@@ -1,7 +1,8 @@
 //! The facts that a node records about itself: lost and damaged rows, and the progress of its work.
 //!
-//! One job writes each fact, but other jobs and the rules for deleting depend on it. This layer therefore imports neither.
-//! The last known time is a layer further down, in [`mews_domain::clock`], because object locks need it too.
+//! One job writes each fact, but other jobs and the rules for deleting depend on it. This layer
+//! therefore imports neither. The last known time is a layer further down, in
+//! [`mews_domain::clock`], because object locks need it too.
 
 pub(crate) mod catch_up;
 pub mod damage;

@@ -1,4 +1,5 @@
-//! The stored progress of an [offload](crate::rebalance::offload), and the phases that follow from it.
+//! The stored progress of an [offload](crate::rebalance::offload), and the phases that follow from
+//! it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,7 +25,8 @@ pub(crate) enum Phase {
     Comparing,
     /// The pass has left rows that too few holders have. They are compared again.
     AwaitingHolders,
-    /// Rows are held back or withheld. All data stays until the operator has acted, and a new pass follows.
+    /// Rows are held back or withheld. All data stays until the operator has acted, and a new pass
+    /// follows.
     AwaitingOperator,
     /// The holders have all rows, so this node removes its own.
     Removing,
@@ -48,7 +50,8 @@ pub(crate) struct OffloadRow {
     /// The layout version that this progress belongs to.
     #[serde(rename = "v")]
     pub version: u64,
-    /// The oldest version in force when this progress began. When it retires, the node gives up more partitions.
+    /// The oldest version in force when this progress began. When it retires, the node gives up
+    /// more partitions.
     #[serde(rename = "o", default)]
     pub oldest: u64,
     /// When a pass over everything last ended with nothing left.
@@ -62,22 +65,26 @@ pub(crate) struct OffloadRow {
     pub kept: u64,
     #[serde(rename = "h", default)]
     pub hand_over: HandOverProgress,
-    /// The newest layout version for which this node had nothing to offload while no other version was in force.
+    /// The newest layout version for which this node had nothing to offload while no other version
+    /// was in force.
     #[serde(rename = "s", default)]
     pub clean_version: u64,
-    /// Whether the operator has published the held rows, so that the next hand-over sends them with all their data.
+    /// Whether the operator has published the held rows, so that the next hand-over sends them with
+    /// all their data.
     #[serde(rename = "r", default)]
     pub restore: bool,
     /// The number of held rows that a restoration could not make readable, as of the last look.
     #[serde(rename = "u", default)]
     pub unrestorable: u64,
-    /// The beginning of an earlier hand-over of the rows that are still here; see `HandOver::judged_since`.
+    /// The beginning of an earlier hand-over of the rows that are still here; see
+    /// `HandOver::judged_since`.
     #[serde(rename = "j", default)]
     pub judged_since: Option<Timestamp>,
     /// Whether this hand-over passes on rows that the node has withheld.
     #[serde(rename = "w", default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_withholding: bool,
-    /// Whether `restore` has ended early, because of a new layout or of rows that were held back again.
+    /// Whether `restore` has ended early, because of a new layout or of rows that were held back
+    /// again.
     #[serde(rename = "f", default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_restoration: bool,
     /// The last forced layout version after which a pass has looked for hidden writes. A second
@@ -99,8 +106,8 @@ impl OffloadRow {
         view.ring.has_fewer_copies_since(self.clean_version, view.node)
     }
 
-    /// Whether the holders may have dropped references of the objects that this node has handed over. Until those are restored,
-    /// no holder knows that it needs the files of this node.
+    /// Whether the holders may have dropped references of the objects that this node has handed
+    /// over. Until those are restored, no holder knows that it needs the files of this node.
     pub(crate) fn awaits_references(&self, view: &View) -> bool {
         self.has_restored() || view.is_left_out
     }
@@ -137,7 +144,8 @@ impl OffloadRow {
         if self.is_current(view) {
             return;
         }
-        // Otherwise, each new layout would put the kept copies of objects in doubt that clients have deleted since.
+        // Otherwise, each new layout would put the kept copies of objects in doubt that clients
+        // have deleted since.
         let is_proof_valid = !view.has_role() && view.ring.forced_version() <= self.version;
         *self = Self {
             judged_since: if is_proof_valid { self.judged_since } else { None },
@@ -153,20 +161,23 @@ impl OffloadRow {
         };
     }
 
-    /// Whether a run has nothing to do. `is_clean` says that the node has no rows at the positions of others.
+    /// Whether a run has nothing to do. `is_clean` says that the node has no rows at the positions
+    /// of others.
     pub(crate) fn stays_ended(&self, view: &View, is_clean: bool) -> bool {
         if self.phase() != Phase::Ended {
             return false;
         }
         if !is_clean {
-            // Spare copies are handed over. A later comparison would find the deleted ones in doubt.
+            // Spare copies are handed over. A later comparison would find the deleted ones in
+            // doubt.
             return view.is_left_out;
         }
         let is_only_layout = self.oldest == self.version;
         is_only_layout == (self.clean_version == self.version)
     }
 
-    /// Takes note of the rows that are `held` or withheld now. Once the operator has dealt with them, a new pass begins.
+    /// Takes note of the rows that are `held` or withheld now. Once the operator has dealt with
+    /// them, a new pass begins.
     pub(crate) fn begin_run(&mut self, held: u64, is_withholding: bool, is_clean: bool) {
         self.ended = None;
         let are_discarded = held == 0 && self.hand_over.held > 0;
@@ -197,7 +208,8 @@ impl OffloadRow {
         }
     }
 
-    /// Ends a restoration that has held rows back again. The other rows are restored, and still need their references.
+    /// Ends a restoration that has held rows back again. The other rows are restored, and still
+    /// need their references.
     pub(crate) fn end_partial_restoration(&mut self, unrestorable: u64) {
         self.unrestorable = unrestorable;
         self.restore = false;
@@ -229,14 +241,15 @@ pub(crate) struct HandOverProgress {
     /// Rows that too few of their holders have yet.
     #[serde(rename = "w")]
     pub waiting: u64,
-    /// The most rows that were held back at a time during this pass. If there were any, it proves nothing: the operator may
-    /// have put them back into tables that it has finished.
+    /// The most rows that were held back at a time during this pass. If there were any, it proves
+    /// nothing: the operator may have put them back into tables that it has finished.
     #[serde(rename = "u")]
     pub held: u64,
     /// Whether any row was in doubt, including rows that belong to an object or upload.
     #[serde(rename = "p")]
     pub has_kept_rows: bool,
-    /// Not zero while the node [withholds](crate::facts::damage) damaged rows. The pass then proves nothing.
+    /// Not zero while the node [withholds](crate::facts::damage) damaged rows. The pass then proves
+    /// nothing.
     #[serde(rename = "d", default)]
     pub damaged: u64,
     /// The beginning of the pass, if the clocks of a majority were known.
@@ -249,11 +262,13 @@ pub(crate) struct HandOverProgress {
 
 mews_store::impl_decode!(HandOverProgress);
 
-/// A pass that is stuck at one page for this long begins again. That allows three attempts at the job's longest retry delay.
+/// A pass that is stuck at one page for this long begins again. That allows three attempts at the
+/// job's longest retry delay.
 const RESUME_TIME_MAX: Duration = Duration::from_mins(16);
 
-/// The first page on which a row of the current pass had to wait. The next attempt begins there, so a pass ends although a
-/// connection breaks in each attempt. It is kept in memory, and after a restart the pass begins again.
+/// The first page on which a row of the current pass had to wait. The next attempt begins there, so
+/// a pass ends although a connection breaks in each attempt. It is kept in memory, and after a
+/// restart the pass begins again.
 #[derive(Clone, Debug, Default)]
 pub struct ResumePoint {
     /// The progress before that page.
@@ -280,8 +295,8 @@ impl ResumePoint {
         self.stuck_since.get_or_insert(now);
     }
 
-    /// The progress from which the next attempt goes on. `None` if the pass has to begin again, because a holder may have
-    /// lost the earlier rows meanwhile.
+    /// The progress from which the next attempt goes on. `None` if the pass has to begin again,
+    /// because a holder may have lost the earlier rows meanwhile.
     pub(crate) fn resume(self, view: &View, now: Instant) -> Option<HandOverProgress> {
         let has_restarted = |(node, boot): (&NodeId, &u64)| {
             view.peers.get(node).is_some_and(|peer| peer.up && peer.boot != *boot)
@@ -300,7 +315,8 @@ pub(crate) async fn load_progress(cx: &Cx) -> Result<OffloadRow, PeerError> {
     Ok(load_progress_row(cx, &PROGRESS_ROW, warning).await?.unwrap_or_default())
 }
 
-/// The newest layout version for which this node had nothing to offload while no other version was in force.
+/// The newest layout version for which this node had nothing to offload while no other version was
+/// in force.
 pub(crate) async fn read_clean_version(cx: &Cx) -> Result<u64, PeerError> {
     Ok(load_progress(cx).await?.clean_version)
 }
@@ -324,7 +340,8 @@ pub(crate) async fn owes_references(cx: &Cx) -> Result<bool, PeerError> {
 
 /// What the operator can decide about the `held` rows of this node.
 pub(crate) async fn assess_doubt(cx: &Cx, held: u64) -> Result<DoubtState, PeerError> {
-    // After an ordinary change of the layout, the holders have each acknowledged row, and no search is worth a report.
+    // After an ordinary change of the layout, the holders have each acknowledged row, and no search
+    // is worth a report.
     let forced = cx.view().ring.forced_version();
     let row = load_progress(cx).await?;
     // Restored rows are no longer held, but clients get them only after their hand-over.

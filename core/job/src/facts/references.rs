@@ -1,4 +1,5 @@
-//! The requests for a pass of the repair `references`, which restores the references that listed blocks lack.
+//! The requests for a pass of the repair `references`, which restores the references that listed
+//! blocks lack.
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::meta::{MetaRow, MetaRows};
@@ -28,7 +29,8 @@ pub(crate) fn request_restoration_op() -> Op {
     DUE_ROW.set_op(&AT_ONCE)
 }
 
-/// The changes that request one pass for each loss. A handled time after `now` is from a wrong clock, and is ignored.
+/// The changes that request one pass for each loss. A handled time after `now` is from a wrong
+/// clock, and is ignored.
 pub(crate) async fn follow_loss_ops(
     cx: &Cx,
     lost_at: Timestamp,

@@ -28,7 +28,8 @@ fn list_ranges_without(view: &View, node: NodeId) -> Vec<(Position, Position)> {
     ranges
 }
 
-/// Whether a node has rows of these tables at positions that it does not hold. Reads only a few fingerprints.
+/// Whether a node has rows of these tables at positions that it does not hold. Reads only a few
+/// fingerprints.
 pub(crate) async fn has_released_rows(
     cx: &Cx,
     node: NodeId,

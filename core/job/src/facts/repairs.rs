@@ -10,8 +10,8 @@ mews_base::named_enum! {
     /// The names appear on the command line and in the keys of their rows.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     pub enum Repair {
-        /// Verifies the checksum of every row, and fetches damaged rows from other replicas. Then recomputes the
-        /// fingerprints, and compares every table with the other replicas.
+        /// Verifies the checksum of every row, and fetches damaged rows from other replicas. Then
+        /// recomputes the fingerprints, and compares every table with the other replicas.
         Tables = "tables",
         /// Looks for the file of every referenced block, and fetches missing blocks.
         Blocks = "blocks",
@@ -19,7 +19,8 @@ mews_base::named_enum! {
         Versions = "versions",
         /// Drops parts whose upload is gone.
         Uploads = "uploads",
-        /// Restores missing references of listed blocks, drops references whose data is gone, and deletes quarantined files.
+        /// Restores missing references of listed blocks, drops references whose data is gone, and
+        /// deletes quarantined files.
         BlockRefs = "block-refs",
         /// Only restores missing references. Nodes launch it by themselves.
         References = "references",
@@ -27,7 +28,8 @@ mews_base::named_enum! {
         Counters = "counters",
         /// Moves every block file to the data directory where it belongs.
         Rebalance = "rebalance",
-        /// Lists objects and versions that cannot be read, finishes interrupted undeletes, and finds the encryption keys in use.
+        /// Lists objects and versions that cannot be read, finishes interrupted undeletes, and
+        /// finds the encryption keys in use.
         Objects = "objects",
         /// Encrypts objects with the current key of the cluster that have an older one.
         Encryption = "encryption",
@@ -35,7 +37,8 @@ mews_base::named_enum! {
 }
 
 impl Repair {
-    /// Whether the repair looks for [unclaimed](crate::repair::unclaimed) data. Only the operator launches such a repair.
+    /// Whether the repair looks for [unclaimed](crate::repair::unclaimed) data. Only the operator
+    /// launches such a repair.
     pub fn searches_unclaimed_data(self) -> bool {
         match self {
             Self::Versions | Self::Uploads | Self::BlockRefs => true,

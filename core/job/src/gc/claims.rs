@@ -11,8 +11,8 @@ use mews_store::{
 
 use crate::rows::{commit_local, get_value, parse_position, remove_op, scan_meta};
 
-/// Completes the conditional writes whose writers are gone, so that they do not take effect much later. Deletes the
-/// promises of those that have ended.
+/// Completes the conditional writes whose writers are gone, so that they do not take effect much
+/// later. Deletes the promises of those that have ended.
 pub(crate) async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
     let now = cx.own_time().date();
     let mut is_reachable = true;
@@ -39,7 +39,8 @@ pub(crate) async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
                         }
                         continue;
                     }
-                    // If it is unfinished, this node is a former holder, and the present ones complete it.
+                    // If it is unfinished, this node is a former holder, and the present ones
+                    // complete it.
                     Ok(ClaimState::Unfinished | ClaimState::Finished) => {
                         let row: ClaimRow = table::decode(Table::Claim, &value)?;
                         store_forgotten = claim::forget_promise(&mut forgotten, row.promised, now);
@@ -53,10 +54,11 @@ pub(crate) async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// Removes each of these claims in a batch of its own, because a new claim may have replaced any of them. The batches are
-/// sent together, so that they share a sync.
+/// Removes each of these claims in a batch of its own, because a new claim may have replaced any of
+/// them. The batches are sent together, so that they share a sync.
 ///
-/// `store_forgotten` stores the greatest ballot of all these claims. Each batch has it, so their order does not matter.
+/// `store_forgotten` stores the greatest ballot of all these claims. Each batch has it, so their
+/// order does not matter.
 async fn remove_claims(
     cx: &Cx,
     claims: Vec<(Vec<u8>, Stored)>,
@@ -93,7 +95,8 @@ fn is_holder(view: &View, row_key: &[u8]) -> bool {
 async fn check_claim(cx: &Cx, row_key: &[u8], claim: &[u8]) -> Result<ClaimState, PeerError> {
     let claim: ClaimRow = table::decode(Table::Claim, claim)?;
     if claim.at > cx.own_time().after(claim::WRITE_DURATION_MAX) {
-        // Its date is from a clock that has been corrected since. A greater promise is always safe, and dates it anew.
+        // Its date is from a clock that has been corrected since. A greater promise is always safe,
+        // and dates it anew.
         let key = row_key.to_vec();
         let ballot = claim.promised.next(claim.promised);
         commit_local(cx, vec![Op::Claim { key, ballot, proposal: None, writer: None }]).await?;

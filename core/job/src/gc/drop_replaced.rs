@@ -1,10 +1,12 @@
-//! Drops the data and uploads of replaced or deleted object rows, unless another row of the object names them.
+//! Drops the data and uploads of replaced or deleted object rows, unless another row of the object
+//! names them.
 //!
-//! Versions share data if a writer has retried, or if an upload was completed twice. Only a scan of all versions finds them.
-//! Each replica scans its own rows, once for a whole [`DropGroup`], and sends only the rows that name the data.
+//! Versions share data if a writer has retried, or if an upload was completed twice. Only a scan of
+//! all versions finds them. Each replica scans its own rows, once for a whole [`DropGroup`], and
+//! sends only the rows that name the data.
 //!
-//! **Invariant:** [`ReplacedData::check_rows`] comes before the scan. Once another row replaces the current one, that is among
-//! the versions.
+//! **Invariant:** [`ReplacedData::check_rows`] comes before the scan. Once another row replaces the
+//! current one, that is among the versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +31,8 @@ use super::{
 };
 use crate::rows::malformed_key;
 
-/// The drops of one object that need the same proof. So a drop that needs every holder delays no other kind.
+/// The drops of one object that need the same proof. So a drop that needs every holder delays no
+/// other kind.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DropGroup {
     position: Position,
@@ -83,7 +86,8 @@ impl<'a> ReplacedData<'a> {
         Ok(DropGroup { position: data.position, current, replaced, is_upload })
     }
 
-    /// The step before the scan. `None` if the job is done: the data is dropped, or the current or the replaced row names it.
+    /// The step before the scan. `None` if the job is done: the data is dropped, or the current or
+    /// the replaced row names it.
     pub(crate) async fn check_rows(
         self,
         group: &DropGroup,
@@ -96,8 +100,9 @@ impl<'a> ReplacedData<'a> {
         let mut keys = vec![group.current.clone(), self.row_key.to_vec()];
         keys.dedup();
         for key in keys {
-            // Read as a client does. Then the row that has replaced this version is on a write quorum, and no client sees
-            // this version again. Before, only this node may have known the replacement.
+            // Read as a client does. Then the row that has replaced this version is on a write
+            // quorum, and no client sees this version again. Before, only this node may have known
+            // the replacement.
             let read = Read::Object { key, payload: false };
             let answer = quorum::read_from_write_quorum(cx, position, read).await?;
             let Some(found) = answer.into_object() else { continue };
@@ -140,7 +145,8 @@ pub(crate) struct Findings {
     completions: NamingRows,
 }
 
-/// Object rows with their holders and keys, by the ID that they name. Each completion leaves at most two on a holder.
+/// Object rows with their holders and keys, by the ID that they name. Each completion leaves at
+/// most two on a holder.
 #[derive(Default)]
 struct NamingRows(BTreeMap<VersionId, Vec<(NodeId, Vec<u8>, ObjectRow)>>);
 
@@ -188,7 +194,8 @@ impl DropGroup {
             RowKind::VersionWithId => false,
         };
         if may_be_null {
-            // A single replica may keep a null version: one that had it before versioning, or has given it an ID.
+            // A single replica may keep a null version: one that had it before versioning, or has
+            // given it an ID.
             for holder in view.ring.possible_holders(self.position) {
                 findings.versions.add_rows(holder, scan(holder).await?.rows)?;
             }
@@ -199,9 +206,10 @@ impl DropGroup {
         Ok(findings)
     }
 
-    /// An upload can be completed twice, and the second row may have reached too few replicas for a quorum to see it.
-    /// That row can still spread and become the current version. So the drop waits until no holder that answers has such
-    /// a row. A holder that is down is left out, so that deletions free space without it.
+    /// An upload can be completed twice, and the second row may have reached too few replicas for a
+    /// quorum to see it. That row can still spread and become the current version. So the drop
+    /// waits until no holder that answers has such a row. A holder that is down is left out, so
+    /// that deletions free space without it.
     async fn find_completions(
         &self,
         cx: &Cx,

@@ -1,8 +1,9 @@
 //! Drops data and uploads that several nodes hold.
 //!
-//! First, the intent of the id becomes *dropped* on a write quorum. From there, it spreads like any row. Each replica
-//! that learns of it queues its own cleanup. Rows under the id are void, and are removed. References to the blocks
-//! become tombstones, because a replica that has not learned of it yet would revive them otherwise.
+//! First, the intent of the id becomes *dropped* on a write quorum. From there, it spreads like any
+//! row. Each replica that learns of it queues its own cleanup. Rows under the id are void, and are
+//! removed. References to the blocks become tombstones, because a replica that has not learned of
+//! it yet would revive them otherwise.
 
 use std::time::Duration;
 
@@ -66,8 +67,8 @@ impl DataRef<'_> {
         }
     }
 
-    /// Whether the data or upload is still to be dropped. If it has been, clears what is left under its id: the intent can
-    /// be collected only after these rows, parts and manifests included.
+    /// Whether the data or upload is still to be dropped. If it has been, clears what is left under
+    /// its id: the intent can be collected only after these rows, parts and manifests included.
     pub(crate) async fn needs_drop(self, permit: Permit) -> Result<bool, PeerError> {
         if self.read_local_intent().await? == Some(IntentRow::Dropped) {
             self.remove_local_rows(permit).await?;
@@ -76,9 +77,9 @@ impl DataRef<'_> {
         Ok(true)
     }
 
-    /// Marks an id as *dropped* on a write quorum. Each replica that merges this, including this node, queues its cleanup.
-    /// If nothing is left under the id, it was dropped and collected long ago, and another mark would only have to be
-    /// collected again.
+    /// Marks an id as *dropped* on a write quorum. Each replica that merges this, including this
+    /// node, queues its cleanup. If nothing is left under the id, it was dropped and collected long
+    /// ago, and another mark would only have to be collected again.
     pub(crate) async fn mark_dropped(self, permit: Permit) -> Result<(), PeerError> {
         let Self { cx, position, id } = self;
         debug_assert!(permit.covers(position));
@@ -102,8 +103,8 @@ impl DataRef<'_> {
         Ok(false)
     }
 
-    /// Drops an upload that was aborted here, unless it was completed elsewhere. If both happen concurrently on different
-    /// replicas, completion wins, as it does in the upload's row.
+    /// Drops an upload that was aborted here, unless it was completed elsewhere. If both happen
+    /// concurrently on different replicas, completion wins, as it does in the upload's row.
     pub(crate) async fn drop_aborted(
         self,
         permit: Permit,
@@ -200,8 +201,8 @@ impl DataRef<'_> {
         Ok(ops)
     }
 
-    /// [`Self::drop_if_unused`] for data that nobody has given up. During a doubt, the data is not marked as abandoned, so
-    /// that the holders accept the rows that may still come.
+    /// [`Self::drop_if_unused`] for data that nobody has given up. During a doubt, the data is not
+    /// marked as abandoned, so that the holders accept the rows that may still come.
     pub(crate) async fn drop_unless_in_doubt(
         self,
         deletion: Deletion,
@@ -213,8 +214,9 @@ impl DataRef<'_> {
             Err(CleanupError::Vetoed(doubt)) => doubt,
             Err(failed @ CleanupError::Failed(_)) => return Err(failed),
         };
-        // An earlier attempt may have left the data abandoned. The holders then refuse a held or handed-over row that names
-        // the data, and the doubt would never end. A done intent lifts that refusal, and leaves the data to the repairs.
+        // An earlier attempt may have left the data abandoned. The holders then refuse a held or
+        // handed-over row that names the data, and the doubt would never end. A done intent lifts
+        // that refusal, and leaves the data to the repairs.
         let mut nodes = cx.view().ring.possible_holders(position);
         nodes.extend(veto::list_handing_nodes(cx, position).await?);
         let blocks_held_rows = doubt == Doubt::HeldRows && self.is_abandoned_anywhere().await?;
@@ -234,18 +236,20 @@ impl DataRef<'_> {
         Ok(false)
     }
 
-    /// Drops the data of an intent whose writer is gone, or an aborted upload, unless it is in use. Returns false if it is.
+    /// Drops the data of an intent whose writer is gone, or an aborted upload, unless it is in use.
+    /// Returns false if it is.
     ///
-    /// First, every holder marks the id as abandoned. From then on, it refuses batches that refer to the id and are still
-    /// in flight. Then every holder is asked whether the id is in use. All have to answer, because the missing one may be
-    /// the only one that knows.
+    /// First, every holder marks the id as abandoned. From then on, it refuses batches that refer
+    /// to the id and are still in flight. Then every holder is asked whether the id is in use. All
+    /// have to answer, because the missing one may be the only one that knows.
     ///
-    /// In between, the proposals of conditional writes are completed. Some replicas may have accepted one that refers to the
-    /// data, and any later writer would complete it.
+    /// In between, the proposals of conditional writes are completed. Some replicas may have
+    /// accepted one that refers to the data, and any later writer would complete it.
     ///
-    /// Both signs of use are needed. A done intent shows a batch that was applied a moment ago. It does so even if its row
-    /// has been replaced since, and the replacement has not reached all holders. The intent is collected after a day. From
-    /// then on, the row itself is the sign, and every replica that holds the current version has it.
+    /// Both signs of use are needed. A done intent shows a batch that was applied a moment ago. It
+    /// does so even if its row has been replaced since, and the replacement has not reached all
+    /// holders. The intent is collected after a day. From then on, the row itself is the sign, and
+    /// every replica that holds the current version has it.
     async fn drop_if_unused(
         self,
         permit: Permit,
@@ -254,8 +258,8 @@ impl DataRef<'_> {
         let Self { cx, position, id } = self;
         debug_assert!(permit.covers(position));
         let holders = cx.view().ring.holders(position);
-        // If an old intent has come back, the first holder usually shows that its data is in use. Then no holder has to
-        // refuse batches.
+        // If an old intent has come back, the first holder usually shows that its data is in use.
+        // Then no holder has to refuse batches.
         let mut in_use = self.is_used_by_any(&holders[..holders.len().min(1)], kind).await?;
         if !in_use {
             for node in &holders {
@@ -320,7 +324,8 @@ impl DataRef<'_> {
         for holder in holders {
             let uses = match kind {
                 DataKind::Data(referrer) => {
-                    // In this order: a row that is written and replaced in between leaves the intent.
+                    // In this order: a row that is written and replaced in between leaves the
+                    // intent.
                     self.is_referenced_at(*holder, referrer).await?
                         || self.read_intent_at(*holder).await? == Some(IntentRow::Done)
                 }
@@ -338,9 +343,9 @@ impl DataRef<'_> {
     }
 }
 
-/// The minimum age of data before this node examines another node's intent. By then, its writer can no longer refer to
-/// the data, and cannot be disturbed. See [`Guard::Before`](mews_store::Guard::Before). An hour is for clocks that
-/// differ.
+/// The minimum age of data before this node examines another node's intent. By then, its writer can
+/// no longer refer to the data, and cannot be disturbed. See
+/// [`Guard::Before`](mews_store::Guard::Before). An hour is for clocks that differ.
 pub(crate) fn peer_intent_min_age(view: &View) -> Duration {
     view.config.tombstone_delay + Duration::from_hours(1)
 }
@@ -348,10 +353,11 @@ pub(crate) fn peer_intent_min_age(view: &View) -> Duration {
 /// The kind of an id, which determines what shows that it is in use.
 #[derive(Clone, Copy)]
 pub(crate) enum DataKind<'a> {
-    /// Data is in use if its intent is done, or if a row refers to it. Contains the row that was to do so, if known.
+    /// Data is in use if its intent is done, or if a row refers to it. Contains the row that was to
+    /// do so, if known.
     Data(Option<&'a RowRef>),
-    /// An upload is in use if it was completed and has a manifest. Its intent becomes *done* in the same batch. But
-    /// that intent may have reached this node alone, and be all that is left.
+    /// An upload is in use if it was completed and has a manifest. Its intent becomes *done* in the
+    /// same batch. But that intent may have reached this node alone, and be all that is left.
     /// Contains the key of the object row that was to refer to it, if known.
     Upload(Option<&'a [u8]>),
 }

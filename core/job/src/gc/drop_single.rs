@@ -1,5 +1,5 @@
-//! Drops data that only one node holds: its references, then its block list. Blocks without other references are
-//! deleted later. For data on several nodes see [`super::drop_replicated`].
+//! Drops data that only one node holds: its references, then its block list. Blocks without other
+//! references are deleted later. For data on several nodes see [`super::drop_replicated`].
 
 use mews_base::id::Position;
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::PageKind, view::View};
@@ -23,8 +23,8 @@ use crate::{
 const CONCURRENT_DROPS: usize = 16;
 
 impl DataRef<'_> {
-    /// Drops everything listed under `data`. Idempotent, also after a crash: a block's reference is dropped in the same
-    /// transaction as its line in the list, or before it.
+    /// Drops everything listed under `data`. Idempotent, also after a crash: a block's reference is
+    /// dropped in the same transaction as its line in the list, or before it.
     pub(crate) async fn drop_data(self, permit: Permit) -> Result<(), PeerError> {
         let Self { cx, position, id } = self;
         debug_assert!(permit.covers(position));

@@ -1,4 +1,5 @@
-//! The rules for deleting: tombstones, data that no object refers to, and block files. The jobs apply them.
+//! The rules for deleting: tombstones, data that no object refers to, and block files. The jobs
+//! apply them.
 
 pub mod blocks;
 pub(crate) mod claims;

@@ -1,9 +1,11 @@
-//! Proves that no row refers to a piece of data. Every holder is asked, and every holder has to answer.
+//! Proves that no row refers to a piece of data. Every holder is asked, and every holder has to
+//! answer.
 //!
-//! Data is deleted on proof that nothing refers to it, not because no reference is known. An intent records for one day
-//! only that rows referred to its data (*done*). An old intent may come back after that: with a replaced node that is
-//! switched on again, or with a snapshot. The rows that refer to data live as long as the data, so this module reads
-//! them. A holder that is away, or that is recovering lost rows, may be the only one that has such a row.
+//! Data is deleted on proof that nothing refers to it, not because no reference is known. An intent
+//! records for one day only that rows referred to its data (*done*). An old intent may come back
+//! after that: with a replaced node that is switched on again, or with a snapshot. The rows that
+//! refer to data live as long as the data, so this module reads them. A holder that is away, or
+//! that is recovering lost rows, may be the only one that has such a row.
 
 use std::collections::BTreeSet;
 
@@ -41,8 +43,9 @@ impl DataRef<'_> {
         Ok(table::decode_optional(Table::Intent, values.into_iter().flatten().next())?)
     }
 
-    /// Whether a row on this holder refers to the data. With `referrer`, the row that was to refer to it, this takes one or
-    /// two lookups. A stored intent may name no such row; then it reads all rows of the position.
+    /// Whether a row on this holder refers to the data. With `referrer`, the row that was to refer
+    /// to it, this takes one or two lookups. A stored intent may name no such row; then it reads
+    /// all rows of the position.
     pub(crate) async fn is_referenced_at(
         self,
         holder: NodeId,
@@ -60,7 +63,8 @@ impl DataRef<'_> {
                         unreferenced.remove(&id);
                     }
                 }
-                // In a bucket with versioning, another version may have replaced the object that refers to it.
+                // In a bucket with versioning, another version may have replaced the object that
+                // refers to it.
                 if *table == Table::Object && !key::is_version(row_key) {
                     ranges.push((Table::Object, key::prefix_range(key::versions_prefix(row_key))));
                 }
@@ -80,7 +84,8 @@ impl DataRef<'_> {
         Ok(unreferenced.is_empty())
     }
 
-    /// Whether this row of a single holder is a version of its object, or can still spread and become one.
+    /// Whether this row of a single holder is a version of its object, or can still spread and
+    /// become one.
     pub(crate) async fn may_become_version(
         self,
         holder: NodeId,
@@ -89,7 +94,8 @@ impl DataRef<'_> {
     ) -> Result<bool, PeerError> {
         let id = key::bucket_of(row_key).ok_or_else(|| malformed_key(Table::Object, row_key))?;
         let keys = vec![(Table::Bucket, id.0.to_vec())];
-        // The holder may merge the later rows before it learns of a change of the bucket's versioning, or after.
+        // The holder may merge the later rows before it learns of a change of the bucket's
+        // versioning, or after.
         let mut buckets = self.cx.read(holder, Read::Get(keys.clone())).await?.into_values();
         buckets.extend(quorum::get_confirmed(self.cx, keys).await?);
         buckets.dedup();
@@ -102,8 +108,8 @@ impl DataRef<'_> {
         Ok(false)
     }
 
-    /// Whether a write quorum has later rows that leave nothing of this row, wherever the rows meet. A holder that cannot
-    /// write keeps such a row for as long as its fault lasts.
+    /// Whether a write quorum has later rows that leave nothing of this row, wherever the rows
+    /// meet. A holder that cannot write keeps such a row for as long as its fault lasts.
     async fn is_superseded(
         self,
         bucket: Option<BucketRow>,
@@ -129,7 +135,8 @@ impl DataRef<'_> {
     }
 }
 
-/// Removes from `ids` those that rows in this range refer to on this holder. Reads each row once, however many IDs there are.
+/// Removes from `ids` those that rows in this range refer to on this holder. Reads each row once,
+/// however many IDs there are.
 pub(crate) async fn remove_referenced(
     cx: &Cx,
     holder: NodeId,

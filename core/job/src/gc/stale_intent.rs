@@ -11,8 +11,8 @@ pub(crate) fn is_own_intent(view: &View, writer: NodeId) -> bool {
     writer == view.node || writer == NodeId::default()
 }
 
-/// The row that was to refer to the data, if known. The outer `None` means that the writer may be alive, or has ended
-/// the intent.
+/// The row that was to refer to the data, if known. The outer `None` means that the writer may be
+/// alive, or has ended the intent.
 pub(crate) fn find_stale_referrer(
     view: &View,
     now: Option<AgreedTime>,
@@ -24,7 +24,8 @@ pub(crate) fn find_stale_referrer(
             let own = is_own_intent(view, node);
             let min_age = drop_replicated::peer_intent_min_age(view);
             let is_old = now.is_some_and(|now| now.has_reached(id.stamp().wall().after(min_age)));
-            // An abandoned intent is left from an interrupted search for rows that refer to the data.
+            // An abandoned intent is left from an interrupted search for rows that refer to the
+            // data.
             let gone = abandoned || if own { boot != view.boot } else { is_old };
             gone.then_some(referrer)
         }

@@ -1,9 +1,10 @@
 //! Collects tombstones.
 //!
-//! A tombstone may go once every node that holds its position, in any layout in force, has exactly this row, and no row
-//! that it voids. Former holders must have removed the deleted row: a later layout may give them the position again. Then
-//! no node can revive the deleted data. One node checks this and tells the others. They have queued the same job, and find
-//! it done. A node that is away delays the tombstones of its rows, and nothing else.
+//! A tombstone may go once every node that holds its position, in any layout in force, has exactly
+//! this row, and no row that it voids. Former holders must have removed the deleted row: a later
+//! layout may give them the position again. Then no node can revive the deleted data. One node
+//! checks this and tells the others. They have queued the same job, and find it done. A node that
+//! is away delays the tombstones of its rows, and nothing else.
 
 use std::{collections::BTreeMap, iter::repeat, time::Duration};
 
@@ -31,13 +32,13 @@ use crate::{
     rows::{malformed_key, parse_position, remove_op},
 };
 
-/// Retry delays of a tombstone that waits for a node. While a node is away for weeks, a million tombstones cost
-/// some ten rows a second.
+/// Retry delays of a tombstone that waits for a node. While a node is away for weeks, a million
+/// tombstones cost some ten rows a second.
 pub(crate) const BACKOFF: Backoff = Backoff::from_secs(60, 24 * 3600);
 
-/// Groups of tombstones that are checked concurrently. A cluster of ten nodes has 120 groups of three holders. One
-/// after the other, each page of the queue would take some hundred round trips. A group then has two or three rows of a
-/// page, so this takes little memory.
+/// Groups of tombstones that are checked concurrently. A cluster of ten nodes has 120 groups of
+/// three holders. One after the other, each page of the queue would take some hundred round trips.
+/// A group then has two or three rows of a page, so this takes little memory.
 const CONCURRENT_GROUPS: usize = 16;
 
 /// A queued [`QueueItem::Collect`].
@@ -65,8 +66,9 @@ impl Tombstone {
         parse_position(Table::Queue, &self.key)
     }
 
-    /// Holders allow for differing clocks, but the collecting node waits for the whole delay. After the correction of its
-    /// clock, its jobs run early, and the next daily snapshot would lack the deletion.
+    /// Holders allow for differing clocks, but the collecting node waits for the whole delay. After
+    /// the correction of its clock, its jobs run early, and the next daily snapshot would lack the
+    /// deletion.
     fn is_recent(&self, now: OwnTime, delay: Duration) -> bool {
         let Ok(table) = self.table() else { return false };
         let times = [now.date(), now.date().before(digest::compute_clock_tolerance(delay))];
@@ -90,8 +92,8 @@ impl Tombstone {
     }
 }
 
-/// Collects the tombstones of a page that every holder has, removes the jobs of those that were replaced, and postpones
-/// the others. Fails only if this node's database does.
+/// Collects the tombstones of a page that every holder has, removes the jobs of those that were
+/// replaced, and postpones the others. Fails only if this node's database does.
 pub(crate) async fn collect_tombstones(
     cx: &Cx,
     tombstones: Vec<Tombstone>,
@@ -159,7 +161,8 @@ async fn collect_group(
         waiting.append(&mut collectable);
     }
     if view.is_clock_ahead(cx.now()) {
-        // The holders would agree three hours early, and the next daily snapshot would then lack the deletion.
+        // The holders would agree three hours early, and the next daily snapshot would then lack
+        // the deletion.
         waiting.append(&mut collectable);
     }
     // This node is last, here and below: while its own jobs are queued, it retries.
@@ -177,7 +180,8 @@ async fn collect_group(
         let forget: Vec<Op> =
             collectable.iter().map(Tombstone::collect_op).collect::<Result<_, _>>()?;
         if let Err(error) = commit_collections(cx, *node, &forget).await {
-            // That node collects them later. Nodes that have collected them sync them back from it, and wait again.
+            // That node collects them later. Nodes that have collected them sync them back from it,
+            // and wait again.
             log::debug!("cannot collect {} tombstones on {node}: {error}", collectable.len());
             waiting.append(&mut collectable);
         }
@@ -198,8 +202,9 @@ async fn collect_group(
     Ok(ops)
 }
 
-/// Queues the cleanup of each ended intent again that still has rows on this node when it first has to wait. A damaged
-/// queue may have lost that job, and the intent would then stay on all nodes for good.
+/// Queues the cleanup of each ended intent again that still has rows on this node when it first has
+/// to wait. A damaged queue may have lost that job, and the intent would then stay on all nodes for
+/// good.
 async fn repeat_cleanups(cx: &Cx, waiting: &[Tombstone]) -> Result<Vec<Op>, PeerError> {
     let is_new_intent =
         |each: &&Tombstone| each.table == u8::from(Table::Intent) && each.waiting_since.is_none();
@@ -212,7 +217,8 @@ async fn repeat_cleanups(cx: &Cx, waiting: &[Tombstone]) -> Result<Vec<Op>, Peer
         let parts = Pager::local(cx, Table::Part, key::data_range(position, id));
         let job = match table::decode(Table::Intent, &intent.value)? {
             IntentRow::Dropped => QueueItem::DropData { position, data: id, unless: None },
-            // Only parts prove that it is an upload. That job would drop other data, because it has no manifest.
+            // Only parts prove that it is an upload. That job would drop other data, because it has
+            // no manifest.
             IntentRow::Done if parts.has_rows().await? => {
                 QueueItem::TidyUpload { position, upload: id }
             }
@@ -223,7 +229,8 @@ async fn repeat_cleanups(cx: &Cx, waiting: &[Tombstone]) -> Result<Vec<Op>, Peer
     Ok(ops)
 }
 
-/// Separates the tombstones that `node` no longer needs from the others. Without an answer, it needs them.
+/// Separates the tombstones that `node` no longer needs from the others. Without an answer, it
+/// needs them.
 async fn split_collectable(
     cx: &Cx,
     node: NodeId,
@@ -273,7 +280,8 @@ async fn are_collectable(
     Ok(answer.into_compared().into_flags().unwrap_or_default())
 }
 
-/// For each tombstone, whether a former holder has removed the deleted row, or cannot do so before the collection.
+/// For each tombstone, whether a former holder has removed the deleted row, or cannot do so before
+/// the collection.
 async fn are_removed(
     cx: &Cx,
     node: NodeId,
@@ -288,7 +296,8 @@ async fn are_removed(
     if tombstones.iter().zip(&flags).any(is_kept_reference)
         && waits_for_references(cx, node).await?
     {
-        // Waiting would never end. If the node revives a reference later, only a block is kept in vain.
+        // Waiting would never end. If the node revives a reference later, only a block is kept in
+        // vain.
         for (each, flag) in tombstones.iter().zip(&mut flags) {
             *flag |= each.is_reference();
         }
@@ -296,8 +305,9 @@ async fn are_removed(
     Ok(flags)
 }
 
-/// Whether a node has restored held rows, and keeps all its references until the holders have restored theirs. The holders
-/// can do that only after they have collected the tombstones of those references.
+/// Whether a node has restored held rows, and keeps all its references until the holders have
+/// restored theirs. The holders can do that only after they have collected the tombstones of those
+/// references.
 async fn waits_for_references(cx: &Cx, node: NodeId) -> Result<bool, PeerError> {
     let progress = PROGRESS_ROW.get_at(cx, node).await?;
     Ok(progress.is_some_and(|row| row.has_restored() && row.phase() == Phase::Removing))

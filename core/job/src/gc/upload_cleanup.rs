@@ -1,5 +1,5 @@
-//! Cleans up after multipart uploads: everything of aborted ones and of deleted objects, and the unused parts of
-//! completed ones.
+//! Cleans up after multipart uploads: everything of aborted ones and of deleted objects, and the
+//! unused parts of completed ones.
 
 use std::collections::BTreeSet;
 
@@ -30,11 +30,12 @@ use crate::{
 };
 
 impl DataRef<'_> {
-    /// Drops an upload that one replica holds, unless its object exists: queues the data of every part to be dropped, and
-    /// removes the parts and the manifest. One transaction removes a row and queues the data that it refers to.
+    /// Drops an upload that one replica holds, unless its object exists: queues the data of every
+    /// part to be dropped, and removes the parts and the manifest. One transaction removes a row
+    /// and queues the data that it refers to.
     ///
-    /// The job may date from a time when several nodes held the upload, and this one knew of an abort and another of a
-    /// completion.
+    /// The job may date from a time when several nodes held the upload, and this one knew of an
+    /// abort and another of a completion.
     pub(crate) async fn drop_sole_upload(self, permit: Permit) -> Result<(), PeerError> {
         let Self { cx, position, id } = self;
         let manifest = key::data_range(position, id);
@@ -60,14 +61,16 @@ impl DataRef<'_> {
         self.drop_rows(permit, Table::Manifest, is_local, &BTreeSet::new()).await
     }
 
-    /// Queues the data of parts that the completed object does not contain to be dropped, and removes all part rows. If the
-    /// object has been deleted since, its manifest is removed too, now or soon, and all remaining parts are dropped.
-    /// Returns false if this has to be retried later.
+    /// Queues the data of parts that the completed object does not contain to be dropped, and
+    /// removes all part rows. If the object has been deleted since, its manifest is removed too,
+    /// now or soon, and all remaining parts are dropped. Returns false if this has to be retried
+    /// later.
     pub(crate) async fn drop_unused_parts(self) -> Result<bool, CleanupError> {
         let Self { cx, position, id } = self;
         if !cx.view().ring.holds(cx.view().node, position) {
-            // Other nodes hold the position now. They know of the completion themselves, and rows that are left here are
-            // offloaded. Until then, another layout may return the position to this node, with these rows.
+            // Other nodes hold the position now. They know of the completion themselves, and rows
+            // that are left here are offloaded. Until then, another layout may return the position
+            // to this node, with these rows.
             let left = Pager::local(cx, Table::Part, key::data_range(position, id));
             return Ok(!left.has_rows().await?);
         }
@@ -101,7 +104,8 @@ impl DataRef<'_> {
                 return Ok(true);
             }
             if intent_state != Some(IntentRow::Done) {
-                // From now on, rows of parts are void, whichever replica sends them. Others may have got some from this one.
+                // From now on, rows of parts are void, whichever replica sends them. Others may
+                // have got some from this one.
                 let job = QueueItem::TidyUpload { position, upload: id };
                 let tidy = Op::Enqueue { due: cx.own_time().date(), job };
                 let done = intent_op(position, id, IntentRow::Done);
@@ -115,9 +119,9 @@ impl DataRef<'_> {
         Ok(true)
     }
 
-    /// Cleans up an upload that is complete according to this node, but whose object no node knows. Either the object was
-    /// deleted and its tombstone collected, or its only copy is lost. The upload is treated like an aborted one: if an
-    /// object exists after all, it is kept.
+    /// Cleans up an upload that is complete according to this node, but whose object no node knows.
+    /// Either the object was deleted and its tombstone collected, or its only copy is lost. The
+    /// upload is treated like an aborted one: if an object exists after all, it is kept.
     async fn drop_orphaned_upload(self) -> Result<(), CleanupError> {
         let has_parts = self.has_unused_part(&BTreeSet::new()).await?;
         match self.drop_unless_in_doubt(Deletion::OrphanedData, DataKind::Upload(None)).await {
@@ -145,8 +149,8 @@ impl DataRef<'_> {
         Ok(false)
     }
 
-    /// Like [`Self::read_used_parts`], but according to any holder. All have to answer, because the missing one may be the only one that
-    /// knows.
+    /// Like [`Self::read_used_parts`], but according to any holder. All have to answer, because the
+    /// missing one may be the only one that knows.
     async fn read_used_parts_everywhere(self) -> Result<BTreeSet<VersionId>, PeerError> {
         let mut used = BTreeSet::new();
         for node in self.cx.view().ring.possible_holders(self.position) {
@@ -155,7 +159,8 @@ impl DataRef<'_> {
         Ok(used)
     }
 
-    /// The data of the completed object; empty if there is no such object. At most 10,000 ids of 16 bytes.
+    /// The data of the completed object; empty if there is no such object. At most 10,000 ids of 16
+    /// bytes.
     async fn read_used_parts(self, source: ScanSource) -> Result<BTreeSet<VersionId>, PeerError> {
         let Self { cx, position, id } = self;
         let table = Table::Manifest;
@@ -168,8 +173,9 @@ impl DataRef<'_> {
         Ok(used)
     }
 
-    /// Drops the data of a part that was uploaded again, where several nodes hold it. Returns false while the upload is
-    /// open: until it is closed, a completion that has read the earlier part may still use it.
+    /// Drops the data of a part that was uploaded again, where several nodes hold it. Returns false
+    /// while the upload is open: until it is closed, a completion that has read the earlier part
+    /// may still use it.
     pub(crate) async fn drop_part(
         self,
         permit: Permit,
@@ -186,12 +192,12 @@ impl DataRef<'_> {
                 }
             }
             None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => {
-                // An open upload has at least the part that replaced this one. Without it, the upload has ended, and its
-                // intent has been collected.
+                // An open upload has at least the part that replaced this one. Without it, the
+                // upload has ended, and its intent has been collected.
                 let parts = key::data_range(position, id);
                 let open = Pager::quorum(cx, position, Table::Part, parts).has_rows().await?;
-                // In this order: the last part is removed only after the manifest was read, so a manifest is visible by
-                // then.
+                // In this order: the last part is removed only after the manifest was read, so a
+                // manifest is visible by then.
                 if open {
                     return Ok(false);
                 }
@@ -204,8 +210,8 @@ impl DataRef<'_> {
         Ok(true)
     }
 
-    /// Drops the data of a part that was uploaded again, where one node holds it. The upload may have been completed with
-    /// that part while several nodes held it.
+    /// Drops the data of a part that was uploaded again, where one node holds it. The upload may
+    /// have been completed with that part while several nodes held it.
     pub(crate) async fn drop_sole_part(
         self,
         permit: Permit,
@@ -219,8 +225,8 @@ impl DataRef<'_> {
 
     /// Whether the completed object contains this data, according to any holder.
     ///
-    /// A read quorum is asked first, because its "yes" ends the job even while another holder is down. A "no" permits a
-    /// deletion, so it needs the answer of every possible holder.
+    /// A read quorum is asked first, because its "yes" ends the job even while another holder is
+    /// down. A "no" permits a deletion, so it needs the answer of every possible holder.
     async fn is_part_used(self, data: VersionId) -> Result<bool, PeerError> {
         let Self { cx, position, .. } = self;
         let ask = |holder| self.is_part_used_at(holder, data);
@@ -242,8 +248,8 @@ impl DataRef<'_> {
         Ok(unused.is_empty())
     }
 
-    /// Removes the rows of an upload from a table, on a write quorum or only on this node. Queues their data to be dropped,
-    /// unless it is in `spared`.
+    /// Removes the rows of an upload from a table, on a write quorum or only on this node. Queues
+    /// their data to be dropped, unless it is in `spared`.
     async fn drop_rows(
         self,
         permit: Permit,

@@ -1,8 +1,10 @@
-//! The table that says which doubts stop which deletions. A block file must also pass the checks of [`super::blocks`].
+//! The table that says which doubts stop which deletions. A block file must also pass the checks of
+//! [`super::blocks`].
 //!
-//! A proof that no row refers to some data covers only the rows that reads find. A [`Doubt`] is a reason why further rows may
-//! exist. [`decide`] says for each kind of [`Deletion`] whether it waits for that doubt to end. The functions that delete
-//! demand a [`Permit`], which only [`request_permit`] creates.
+//! A proof that no row refers to some data covers only the rows that reads find. A [`Doubt`] is a
+//! reason why further rows may exist. [`decide`] says for each kind of [`Deletion`] whether it
+//! waits for that doubt to end. The functions that delete demand a [`Permit`], which only
+//! [`request_permit`] creates.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +30,8 @@ use crate::facts::released::has_released_rows;
 pub(crate) enum Doubt {
     /// A node [holds rows back](crate::sync::doubtful_rows), which the operator may publish.
     HeldRows,
-    /// A connected node that is no possible holder has rows to hand over. Its references and block lists arrive before its objects.
+    /// A connected node that is no possible holder has rows to hand over. Its references and block
+    /// lists arrive before its objects.
     HandOver,
     /// A database has damaged rows. No lookup finds a row whose key is damaged.
     Damage,
@@ -39,8 +42,8 @@ pub(crate) enum Doubt {
 }
 
 impl Doubt {
-    /// A veto names the first doubt that it finds. The doubts about rows that still exist come first, because such rows can
-    /// show that the data is in use.
+    /// A veto names the first doubt that it finds. The doubts about rows that still exist come
+    /// first, because such rows can show that the data is in use.
     pub(crate) const ALL: [Self; 5] =
         [Self::HeldRows, Self::HandOver, Self::Damage, Self::Salvage, Self::Loss];
 
@@ -60,7 +63,8 @@ impl Doubt {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Deletion {
-    /// Drops data that a row gives up: a tombstone, a later version or part, a closed upload, or a dropped intent.
+    /// Drops data that a row gives up: a tombstone, a later version or part, a closed upload, or a
+    /// dropped intent.
     GivenUpData,
     /// Deletes the file of a block whose last reference was dropped.
     UnreferencedBlock,
@@ -89,7 +93,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
     use Verdict::{Proceed, Wait};
     match deletion {
         Deletion::GivenUpData => match doubt {
-            // An existing row orders the drop, and a client's deletion or abort must free space however long a doubt lasts.
+            // An existing row orders the drop, and a client's deletion or abort must free space
+            // however long a doubt lasts.
             HeldRows | HandOver | Damage | Salvage | Loss => Proceed,
         },
         Deletion::UnreferencedBlock => match doubt {
@@ -101,7 +106,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             Damage => Proceed,
             // The salvage has counted only the references that it could read.
             Salvage => Wait,
-            // A client's deletion must free space. The blocks of lost objects have no count, and are orphaned files.
+            // A client's deletion must free space. The blocks of lost objects have no count, and
+            // are orphaned files.
             Loss => Proceed,
         },
         Deletion::InterruptedWrite => match doubt {
@@ -113,7 +119,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             Damage => Wait,
             // The row that ended the write may be among the lost ones.
             Salvage => Wait,
-            // A restored snapshot may be from the middle of a write that the later database has acknowledged.
+            // A restored snapshot may be from the middle of a write that the later database has
+            // acknowledged.
             Loss => Wait,
         },
         Deletion::StaleUpload => match doubt {
@@ -141,7 +148,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
             Loss => Wait,
         },
         Deletion::SurplusCount => match doubt {
-            // A count covers only this database. A reference that arrives later raises the count itself.
+            // A count covers only this database. A reference that arrives later raises the count
+            // itself.
             HeldRows | HandOver | Salvage | Loss => Proceed,
             // The recount misses a reference whose key is damaged.
             Damage => Wait,
@@ -149,7 +157,8 @@ pub(crate) const fn decide(deletion: Deletion, doubt: Doubt) -> Verdict {
         Deletion::Quarantine => match doubt {
             // A read brings the file back, so a row that appears later loses nothing.
             HeldRows | HandOver | Salvage | Loss => Proceed,
-            // A damaged row may count the file, and its block would be set aside again after each read.
+            // A damaged row may count the file, and its block would be set aside again after each
+            // read.
             Damage => Wait,
         },
         Deletion::OrphanedFile => match doubt {
@@ -178,7 +187,8 @@ pub(crate) enum Scope {
     Cluster,
 }
 
-/// Shows that no doubt forbids a deletion. The caller still has to prove that no readable row refers to the data.
+/// Shows that no doubt forbids a deletion. The caller still has to prove that no readable row
+/// refers to the data.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Permit {
     deletion: Deletion,
@@ -217,7 +227,8 @@ impl From<StoreError> for CleanupError {
 
 /// Looks for each doubt that the deletion waits for.
 ///
-/// Call this before the search for rows that refer to the data. A row whose doubt ends meanwhile is then found in its table.
+/// Call this before the search for rows that refer to the data. A row whose doubt ends meanwhile is
+/// then found in its table.
 pub(crate) async fn request_permit(
     cx: &Cx,
     deletion: Deletion,
@@ -247,7 +258,8 @@ pub(crate) async fn find_permit(
     }
 }
 
-/// Whether a node is out of reach that stores data, has yet to hand some over, or runs on another side of a fork.
+/// Whether a node is out of reach that stores data, has yet to hand some over, or runs on another
+/// side of a fork.
 async fn has_absent_storage(cx: &Cx) -> bool {
     let view = cx.view();
     let status = cx.ask(control::ReadStatus).await;
@@ -280,7 +292,8 @@ pub(super) async fn has_doubt(cx: &Cx, scope: Scope, doubt: Doubt) -> Result<boo
         Scope::Position(position) => {
             let mut nodes = BTreeSet::from_iter(view.ring.possible_holders(position));
             if doubt == Doubt::Loss {
-                // A restored node records the loss, but passes its open writes on to holders that have no such record.
+                // A restored node records the loss, but passes its open writes on to holders that
+                // have no such record.
                 nodes.extend(
                     view.ring.list_storage_nodes().into_iter().filter(|it| view.is_up(*it)),
                 );
@@ -310,7 +323,8 @@ fn list_naming_tables() -> impl Iterator<Item = Table> {
     SHARDED_TABLES.into_iter().filter(|table| *table != Table::BlockRef)
 }
 
-/// Whether one of these nodes, or one that holds rows back, has a row of [`Table::Meta`] in this range, sound or damaged.
+/// Whether one of these nodes, or one that holds rows back, has a row of [`Table::Meta`] in this
+/// range, sound or damaged.
 async fn has_record_anywhere(
     cx: &Cx,
     mut nodes: BTreeSet<NodeId>,
@@ -324,13 +338,15 @@ async fn has_record_anywhere(
     Ok(flow::try_join_bounded(reads).await?.contains(&true))
 }
 
-/// The connected nodes that may yet hand over rows of the position. They are no possible holders, so no proof asks them.
+/// The connected nodes that may yet hand over rows of the position. They are no possible holders,
+/// so no proof asks them.
 pub(crate) async fn list_handing_nodes(
     cx: &Cx,
     position: Position,
 ) -> Result<Vec<NodeId>, PeerError> {
     let view = cx.view();
-    // A restored database has rows by the layouts of its own time and cluster, which the ring may not know.
+    // A restored database has rows by the layouts of its own time and cluster, which the ring may
+    // not know.
     let holders = view.ring.possible_holders(position);
     let mut others = view.ring.list_storage_nodes();
     others.retain(|node| view.is_up(*node) && !holders.contains(node));

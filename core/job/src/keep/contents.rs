@@ -1,4 +1,5 @@
-//! Finds out whether some nodes have all of a version, from their live rows and from those that they keep.
+//! Finds out whether some nodes have all of a version, from their live rows and from those that
+//! they keep.
 
 use std::collections::BTreeMap;
 
@@ -131,7 +132,8 @@ impl Reader<'_> {
             let Some(page) = found.into_iter().max_by_key(is_ours) else { return Ok(None) };
             pages.push(page);
         }
-        // As for a GET, the shared pages of another completion will do if they yield the object's entity tag.
+        // As for a GET, the shared pages of another completion will do if they yield the object's
+        // entity tag.
         let etags = pages.iter().flat_map(|page| &page.parts).map(|part| &part.part.etag[..]);
         let is_right =
             pages.iter().all(is_ours) || combine_etags(etags).as_ref() == Some(&meta.etag);
@@ -164,7 +166,8 @@ impl Reader<'_> {
     ) -> Result<Option<Vec<(u64, BlockListRow)>>, PeerError> {
         let mut page = Vec::new();
         for node in self.list_sources(position) {
-            // The live rows first: a row that is removed meanwhile is then found among the kept ones.
+            // The live rows first: a row that is removed meanwhile is then found among the kept
+            // ones.
             for (table, prefix) in [(Table::BlockList, &[][..]), (Table::Meta, kept::LIST_PREFIX)] {
                 if list.is_at_end() || page.len() >= PAGE_ROWS {
                     continue;

@@ -66,7 +66,8 @@ impl<'a> KeptVersions<'a> {
 pub struct KeptSummary {
     /// The newest version, without its payload.
     pub newest: KeptObject,
-    /// The keys of these versions, without those that a hook keeps later. The next object begins at the end.
+    /// The keys of these versions, without those that a hook keeps later. The next object begins at
+    /// the end.
     pub range: RowRange,
     pub versions: u64,
     /// The sum of their sizes. Some of their blocks may never have arrived.
@@ -118,7 +119,8 @@ impl<'a> KeptObjects<'a> {
     }
 }
 
-/// The number of losses that a node has seen. It offers the objects with a smaller [`KeptObject::losses`].
+/// The number of losses that a node has seen. It offers the objects with a smaller
+/// [`KeptObject::losses`].
 pub async fn count_losses(cx: &Cx, node: NodeId) -> Result<u64, PeerError> {
     let switch = meta::KEEP_SWITCH.get_at(cx, node).await?;
     Ok(switch.map_or(0, |switch| switch.losses))

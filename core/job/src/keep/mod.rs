@@ -1,11 +1,13 @@
-//! Keeps the old data of a site that lags behind another zone, and restores it after the loss of that zone.
+//! Keeps the old data of a site that lags behind another zone, and restores it after the loss of
+//! that zone.
 //!
-//! Rows cross a thin line at once, and blocks follow much later. So a site learns that an object was replaced or deleted
-//! long before it has the data that takes its place. [Hooks](mews_store::kept) keep the old data, and date it with the
-//! node's *generation*.
+//! Rows cross a thin line at once, and blocks follow much later. So a site learns that an object
+//! was replaced or deleted long before it has the data that takes its place.
+//! [Hooks](mews_store::kept) keep the old data, and date it with the node's *generation*.
 //!
-//! The nodes of the site go through *rounds* together. In each, a node catches up (`catch_up`), and then
-//! releases old data (`release`). It begins the next round, and the next generation, once all have finished this one.
+//! The nodes of the site go through *rounds* together. In each, a node catches up (`catch_up`), and
+//! then releases old data (`release`). It begins the next round, and the next generation, once all
+//! have finished this one.
 
 mod contents;
 pub mod inventory;
@@ -48,8 +50,9 @@ const STATE_ROW: MetaRow<KeepState> = MetaRow::new(MetaKey::KeepState);
 /// A request that the job has not taken up yet.
 const REQUEST_ROW: MetaRow<KeepRequest> = MetaRow::new(MetaKey::KeepRequest);
 
-/// Generations until old data is released. Another node may be one round ahead, and that round may have begun before the
-/// data was kept. The round after it began later on all nodes, and has ended when the third one begins.
+/// Generations until old data is released. Another node may be one round ahead, and that round may
+/// have begun before the data was kept. The round after it began later on all nodes, and has ended
+/// when the third one begins.
 const GENERATIONS_KEPT: u64 = 3;
 
 /// Runs are half a minute apart. In a site that keeps up, a node may wait for two of them: a peer
@@ -238,7 +241,8 @@ impl Keeper<'_> {
         if !is_needed {
             return Ok(Progress::Made);
         }
-        // The nodes of a site go through the rounds together, so the next one waits until each has ended this one.
+        // The nodes of a site go through the rounds together, so the next one waits until each has
+        // ended this one.
         let has_ended_round =
             |peer: &KeepState| peer.round > round || (peer.round == round && !peer.is_in_round);
         if !peers.iter().all(|(_, peer)| has_ended_round(peer)) {
@@ -256,7 +260,8 @@ impl Keeper<'_> {
         Ok(Progress::Made)
     }
 
-    /// The round begins again, so that no node releases a block before this one has pinned the objects that it offers.
+    /// The round begins again, so that no node releases a block before this one has pinned the
+    /// objects that it offers.
     async fn begin_restoration(
         &mut self,
         deleted_in: Vec<Option<BucketId>>,
@@ -284,7 +289,8 @@ impl Keeper<'_> {
                 commit_local(cx, done).await
             }
             Some(Stored::Sound(KeepRequest::Restore(bucket))) => {
-                // A zone can lose its disks and keep its roles. Then only the operator knows of the loss.
+                // A zone can lose its disks and keep its roles. Then only the operator knows of the
+                // loss.
                 if !inventory::count_objects(cx, view.node).await?.has_offers {
                     self.switch.losses += 1;
                 }
@@ -342,7 +348,8 @@ impl Keeper<'_> {
         commit_local(self.cx, ops).await.map(|()| Progress::Stopped)
     }
 
-    /// During a restoration, anti-entropy may bring back a lost version, which replaces the restored one.
+    /// During a restoration, anti-entropy may bring back a lost version, which replaces the
+    /// restored one.
     fn keeps_objects(&self) -> bool {
         self.site.may_lag || !self.state.is_settled(self.cx.view())
     }
@@ -385,7 +392,8 @@ pub async fn submit_request(cx: &Cx, request: KeepRequest) -> Result<(), PeerErr
     if is_stored { Ok(()) } else { Err(PeerError::Busy) }
 }
 
-/// Whether a node has yet to carry out a request, or to restore its kept objects after the loss in layout `version`.
+/// Whether a node has yet to carry out a request, or to restore its kept objects after the loss in
+/// layout `version`.
 pub async fn is_working(cx: &Cx, node: NodeId, version: u64) -> Result<bool, PeerError> {
     // In this order, because one commit turns a request into a restoration.
     let request = REQUEST_ROW.get_at(cx, node).await?;

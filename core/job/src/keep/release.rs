@@ -1,9 +1,9 @@
 //! Releases kept data at the end of a round.
 //!
-//! Lists and blocks go once they are [old](Keeper::is_old): the site then has all blocks that were written before they
-//! were dropped, and that still exist. But a key can be overwritten faster than its blocks arrive. So its last complete
-//! version is *pinned* until a later one is complete. The pins are on the node with the object's row, and the nodes with
-//! the blocks read them.
+//! Lists and blocks go once they are [old](Keeper::is_old): the site then has all blocks that were
+//! written before they were dropped, and that still exist. But a key can be overwritten faster than
+//! its blocks arrive. So its last complete version is *pinned* until a later one is complete. The
+//! pins are on the node with the object's row, and the nodes with the blocks read them.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,8 @@ use crate::{
     rows::{commit_if_unchanged, commit_local, parse_position, remove_op},
 };
 
-/// The keys of pins continue with the ID of a block or of data, and a hash of their value: the key of the kept version.
+/// The keys of pins continue with the ID of a block or of data, and a hash of their value: the key
+/// of the kept version.
 const PIN_PREFIX: &[u8] = MetaPrefix::Pin.bytes();
 const BLOCK_PIN_PREFIX: &[u8] = MetaPrefix::BlockPin.bytes();
 const DATA_PIN_PREFIX: &[u8] = MetaPrefix::DataPin.bytes();
@@ -198,7 +199,8 @@ impl Keeper<'_> {
         commit_if_unchanged(cx, vec![stored], ops).await
     }
 
-    /// Removes the pins of versions that are no longer kept. A damaged pin stays, because its version is unknown.
+    /// Removes the pins of versions that are no longer kept. A damaged pin stays, because its
+    /// version is unknown.
     async fn remove_unused_pins(&self) -> Result<(), PeerError> {
         let cx = self.cx;
         let mut pager = Pager::local(cx, Table::Meta, key::prefix_range(PIN_PREFIX));
@@ -258,7 +260,8 @@ impl Keeper<'_> {
         Ok(())
     }
 
-    /// Removes kept rows, and queues the blocks whose deletion they have stopped. Rows that a hook has changed stay.
+    /// Removes kept rows, and queues the blocks whose deletion they have stopped. Rows that a hook
+    /// has changed stay.
     async fn release_rows(&self, rows: Rows) -> Result<(), PeerError> {
         let cx = self.cx;
         let list_ops = |(kept_key, value): &(Vec<u8>, Stored)| {

@@ -1,7 +1,9 @@
-//! After a loss of nodes, gives each object whose current version can never be complete its last complete one.
+//! After a loss of nodes, gives each object whose current version can never be complete its last
+//! complete one.
 //!
-//! The kept objects come first, because they are few. Then all others are checked: the drop of a version's data may have
-//! arrived without the row that replaces it. Deleted objects are restored only on request.
+//! The kept objects come first, because they are few. Then all others are checked: the drop of a
+//! version's data may have arrived without the row that replaces it. Deleted objects are restored
+//! only on request.
 
 use mews_base::{
     date,
@@ -44,8 +46,8 @@ enum RestorePass {
     Kept,
     #[serde(rename = "a")]
     All,
-    /// The kept objects again, until the layout change has ended. A new holder may have pulled a lost version before it
-    /// was removed.
+    /// The kept objects again, until the layout change has ended. A new holder may have pulled a
+    /// lost version before it was removed.
     #[serde(rename = "r")]
     Repeated,
 }
@@ -240,7 +242,8 @@ impl Keeper<'_> {
             && reader.check_version(target.position, &row.content).await? < Completeness::Complete)
     }
 
-    /// Whether lost nodes are back with the missing blocks of this version. They will hand them over.
+    /// Whether lost nodes are back with the missing blocks of this version. They will hand them
+    /// over.
     async fn has_returned(
         &self,
         target: &Target,

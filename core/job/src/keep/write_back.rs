@@ -1,7 +1,7 @@
 //! Writes a kept version back as the current one.
 //!
-//! Its data gets new IDs, because the old ones are dropped for good. Its place in the write order is as early as
-//! possible. So if the lost nodes return after all, their later writes win.
+//! Its data gets new IDs, because the old ones are dropped for good. Its place in the write order
+//! is as early as possible. So if the lost nodes return after all, their later writes win.
 
 use bytes::Bytes;
 use mews_base::{
@@ -89,10 +89,12 @@ pub(super) async fn restore_version(
     Ok(())
 }
 
-/// The row that restores `old`, and the lost version that has to make room for it. `unique` is a new ID.
+/// The row that restores `old`, and the lost version that has to make room for it. `unique` is a
+/// new ID.
 ///
-/// A later row would make the lost version garbage, also on the lost nodes that have it in full. So it is forgotten
-/// instead, as if it had never arrived. Only a version with an ID stays when another one follows it.
+/// A later row would make the lost version garbage, also on the lost nodes that have it in full. So
+/// it is forgotten instead, as if it had never arrived. Only a version with an ID stays when
+/// another one follows it.
 fn place_row<'a>(
     unique: VersionId,
     old: &ObjectRow,
@@ -126,7 +128,8 @@ fn place_row<'a>(
     (row, lost)
 }
 
-/// Lists the blocks of `row` under new IDs, and makes it name these. Returns the changes to commit with it.
+/// Lists the blocks of `row` under new IDs, and makes it name these. Returns the changes to commit
+/// with it.
 async fn copy_data(
     reader: Reader<'_>,
     to: Position,
@@ -186,7 +189,8 @@ async fn copy_list(
     if list.is_at_end() { Ok(data) } else { Err(PeerError::Missing) }
 }
 
-/// Removes the rows of a lost version's data, without tombstones. Lost nodes that return hand them over again.
+/// Removes the rows of a lost version's data, without tombstones. Lost nodes that return hand them
+/// over again.
 async fn forget_data(
     reader: Reader<'_>,
     position: Position,

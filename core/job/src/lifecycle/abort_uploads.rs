@@ -1,8 +1,8 @@
-//! Aborts open multipart uploads that nobody is going to complete: those of deleted buckets, those that a lifecycle rule
-//! names, and those without a new part for a week.
+//! Aborts open multipart uploads that nobody is going to complete: those of deleted buckets, those
+//! that a lifecycle rule names, and those without a new part for a week.
 //!
-//! Rows of deleted buckets stay for ever. Without them, a node that was away could revive a bucket. So this job
-//! iterates over the uploads on this node, which are few, and not over the buckets.
+//! Rows of deleted buckets stay for ever. Without them, a node that was away could revive a bucket.
+//! So this job iterates over the uploads on this node, which are few, and not over the buckets.
 
 use std::collections::BTreeMap;
 

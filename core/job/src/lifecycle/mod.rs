@@ -1,8 +1,10 @@
-//! Removes what lifecycle rules say: objects, noncurrent versions and delete markers. [`abort_uploads`] aborts uploads.
+//! Removes what lifecycle rules say: objects, noncurrent versions and delete markers.
+//! [`abort_uploads`] aborts uploads.
 //!
-//! A pass begins after midnight UTC. It reads every index shard of the buckets with rules once, on one of the shard's
-//! holders: the first that is up, in an order that changes each day. So a row that one holder lacks is found on another
-//! day. If two holders read a shard, no harm is done: see [`remove::Remover::remove_if_due`].
+//! A pass begins after midnight UTC. It reads every index shard of the buckets with rules once, on
+//! one of the shard's holders: the first that is up, in an order that changes each day. So a row
+//! that one holder lacks is found on another day. If two holders read a shard, no harm is done: see
+//! [`remove::Remover::remove_if_due`].
 
 pub(super) mod abort_uploads;
 mod remove;
@@ -124,7 +126,8 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         verdict = verdict.map(|verdict| verdict.and(outcome));
     }
     if pass.progress.day != today {
-        // The pass of an earlier day has skipped the shards of other nodes, and those that it had read before.
+        // The pass of an earlier day has skipped the shards of other nodes, and those that it had
+        // read before.
         verdict = verdict.map(|verdict| verdict.and(JobOutcome::Paused));
     }
     if pass.progress != before {
@@ -170,8 +173,8 @@ impl LifecyclePass<'_> {
                 self.walk = VersionWalk::default();
             }
             if slice.is_over(self.cx) {
-                // The next run reads the last object's versions again from the newest on. If this run began there, it
-                // finishes the object: no later run would get further.
+                // The next run reads the last object's versions again from the newest on. If this
+                // run began there, it finishes the object: no later run would get further.
                 let from = self.walk.resume_key(place.from.clone());
                 let resumed = Some(LifecycleCursor { from, ..place });
                 if resumed != start {
@@ -192,8 +195,8 @@ impl LifecyclePass<'_> {
         Ok(JobOutcome::Done)
     }
 
-    /// Also sets the place of the next page. Reads the bucket again for each page, so that a changed rule applies
-    /// from then on.
+    /// Also sets the place of the next page. Reads the bucket again for each page, so that a
+    /// changed rule applies from then on.
     async fn process_page(&mut self, place: LifecycleCursor) -> Result<(), PeerError> {
         let cx = self.cx;
         let read_buckets = |limit| {
@@ -344,7 +347,8 @@ impl LifecycleBucket {
         let occasion = (!rules.is_empty()).then(|| {
             let name =
                 self.row.global_aliases().next().map_or_else(|| self.id.to_string(), str::to_owned);
-            // Only the event gets a request ID. If the task had one, it would count as a client's request.
+            // Only the event gets a request ID. If the task had one, it would count as a client's
+            // request.
             let request = RequestId(cx.random()).to_text();
             let cause = EventSource { request, node: cx.view().node, sender: None, address: None };
             let rules = rules.clone();

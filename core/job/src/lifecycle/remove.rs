@@ -47,11 +47,13 @@ impl Remover<'_> {
         }
     }
 
-    /// Deletes the current version as a client would: in a bucket with versioning, by a delete marker.
+    /// Deletes the current version as a client would: in a bucket with versioning, by a delete
+    /// marker.
     ///
-    /// The tombstone's place is directly after the expired version ([`ObjectRow::self_copy`]). So every write that this node does
-    /// not know of replaces it. That includes copies of the object onto itself, whose places differ by their dates only: the
-    /// tombstone has an earlier date than any that is in flight.
+    /// The tombstone's place is directly after the expired version ([`ObjectRow::self_copy`]). So
+    /// every write that this node does not know of replaces it. That includes copies of the object
+    /// onto itself, whose places differ by their dates only: the tombstone has an earlier date than
+    /// any that is in flight.
     async fn expire_current(self, candidate: &Candidate) -> Result<bool, PeerError> {
         let Self { cx, bucket, now } = self;
         let target = bucket.target(key::parse_object_key(&candidate.row_key));
@@ -163,7 +165,8 @@ impl Remover<'_> {
     }
 }
 
-/// Requires that this node knows the bucket's rules, and that no deletion has begun: a delete marker is a version, too.
+/// Requires that this node knows the bucket's rules, and that no deletion has begun: a delete
+/// marker is a version, too.
 fn bucket_guards(bucket: &LifecycleBucket) -> Vec<Guard> {
     let table = Table::Bucket;
     let key = bucket.id.0.to_vec();

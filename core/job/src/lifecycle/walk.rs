@@ -1,4 +1,5 @@
-//! Finds noncurrent versions and lone delete markers among version rows, which come in the order of their keys.
+//! Finds noncurrent versions and lone delete markers among version rows, which come in the order of
+//! their keys.
 
 use mews_base::time::Timestamp;
 use mews_domain::lifecycle::ItemKind;
@@ -71,7 +72,8 @@ impl VersionWalk {
         *self = Self::default();
     }
 
-    /// Where to continue without this state: at the object's first version, or at `next` if no object is open.
+    /// Where to continue without this state: at the object's first version, or at `next` if no
+    /// object is open.
     pub(super) fn resume_key(&self, next: Vec<u8>) -> Vec<u8> {
         key::strip_shard_prefix(&self.key_prefix).map_or(next, <[u8]>::to_vec)
     }

@@ -1,8 +1,9 @@
-//! Quarantines orphaned blocks: files that no row counts. A crash leaves them behind, between writing a file and its row.
-//! So do writes that are refused at the last moment.
+//! Quarantines orphaned blocks: files that no row counts. A crash leaves them behind, between
+//! writing a file and its row. So do writes that are refused at the last moment.
 //!
-//! With a wrong database, such as an older copy, every file looks orphaned. So the job waits until this node's rows are
-//! complete, and sets nothing aside if most blocks are orphans. [`crate::gc::blocks::quarantine`] judges each file.
+//! With a wrong database, such as an older copy, every file looks orphaned. So the job waits until
+//! this node's rows are complete, and sets nothing aside if most blocks are orphans.
+//! [`crate::gc::blocks::quarantine`] judges each file.
 
 mod search;
 
@@ -49,14 +50,16 @@ async fn search_if_allowed(cx: &Cx) -> Result<JobOutcome, PeerError> {
         Err(CleanupError::Failed(error)) => return Err(error),
     };
     if view.corrected_time(cx.now()).date() > cx.own_time().after(CLOCK_JUMP_MAX) {
-        // Set nothing aside: the date of a file begins its quarantine, which would end with the correction of the clock.
+        // Set nothing aside: the date of a file begins its quarantine, which would end with the
+        // correction of the clock.
         log::warn!("orphans: skipped, because the clock of this node is behind");
         return Ok(JobOutcome::Done);
     }
     search::run_slice(cx, quarantine).await
 }
 
-/// The encoded state that each slice changes: one of the two passes advances, or a whole search sets files aside.
+/// The encoded state that each slice changes: one of the two passes advances, or a whole search
+/// sets files aside.
 pub(crate) async fn read_position(cx: &Cx) -> Result<Vec<Stored>, PeerError> {
     let unlinks = RowPass::read_position(cx, unlink::RETRY_PASS).await?;
     let search = search::read_position(cx).await?;

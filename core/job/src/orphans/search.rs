@@ -1,5 +1,6 @@
-//! The daily search first counts the orphans among all files. Unless they are too many, it then returns to the folders with
-//! new orphans, and quarantines these. A search that needs several time slices keeps its progress in a row.
+//! The daily search first counts the orphans among all files. Unless they are too many, it then
+//! returns to the folders with new orphans, and quarantines these. A search that needs several time
+//! slices keeps its progress in a row.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -26,12 +27,12 @@ use crate::{
     rows::{commit_local, load_progress_row},
 };
 
-/// Up to this many orphans may be most of the blocks: a small store was emptied, and crashed after the removal of some
-/// pages of rows and before that of their files.
+/// Up to this many orphans may be most of the blocks: a small store was emptied, and crashed after
+/// the removal of some pages of rows and before that of their files.
 const SUSPECT_ORPHANS_MAX: u64 = 1000;
 
-/// After a longer interruption, another search follows at once, because the files that a crash has left in the earlier folders
-/// are old enough to be orphans by then.
+/// After a longer interruption, another search follows at once, because the files that a crash has
+/// left in the earlier folders are old enough to be orphans by then.
 const INTERRUPTION_MAX: Duration = Duration::from_hours(1);
 
 const PROGRESS_ROW: MetaRow<OrphanSearch> = MetaRow::new(MetaKey::OrphanSearch);
@@ -40,7 +41,8 @@ const PROGRESS_ROW: MetaRow<OrphanSearch> = MetaRow::new(MetaKey::OrphanSearch);
 struct OrphanShare {
     #[serde(rename = "b")]
     blocks: u64,
-    /// Without the quarantined files. These stay for any time, and say nothing about the present database.
+    /// Without the quarantined files. These stay for any time, and say nothing about the present
+    /// database.
     #[serde(rename = "n")]
     new_orphans: u64,
 }
@@ -57,7 +59,8 @@ struct OrphanSearch {
     after: Option<Hash>,
     #[serde(rename = "t")]
     total: OrphanShare,
-    /// The part that the process `boot` has counted. If the database is from a snapshot, the rest proves nothing.
+    /// The part that the process `boot` has counted. If the database is from a snapshot, the rest
+    /// proves nothing.
     #[serde(rename = "r")]
     recent: OrphanShare,
     #[serde(rename = "b")]
@@ -107,7 +110,8 @@ pub(super) async fn run_slice(cx: &Cx, quarantine: Permit) -> Result<JobOutcome,
     }
 }
 
-/// The encoded progress of a paused search, without the time of the pause, which changes even if the search does not advance.
+/// The encoded progress of a paused search, without the time of the pause, which changes even if
+/// the search does not advance.
 pub(super) async fn read_position(cx: &Cx) -> Result<Option<Stored>, PeerError> {
     let row = PROGRESS_ROW.read_encoded(cx).await?;
     Ok(row.map(|row| match PROGRESS_ROW.decode(&row) {

@@ -1,7 +1,8 @@
-//! Pages of block files. A folder has no order, so even one page needs all its names. Each pass therefore keeps the list of
-//! its present folder.
+//! Pages of block files. A folder has no order, so even one page needs all its names. Each pass
+//! therefore keeps the list of its present folder.
 //!
-//! A list may be outdated, so it only proposes blocks. Each chore looks at the files again, and the next pass finds newer ones.
+//! A list may be outdated, so it only proposes blocks. Each chore looks at the files again, and the
+//! next pass finds newer ones.
 
 use mews_base::{id::Hash, sort};
 use mews_cluster::{effect::PeerError, task::Cx};
@@ -19,7 +20,8 @@ pub(crate) enum FilePass {
 }
 
 impl FilePass {
-    /// The next files in order of hash. Only an empty page is the last. Without `after`, a new pass begins.
+    /// The next files in order of hash. Only an empty page is the last. Without `after`, a new pass
+    /// begins.
     pub(crate) async fn read_page(
         self,
         cx: &Cx,
@@ -39,7 +41,8 @@ impl FilePass {
         }
     }
 
-    /// Brings blocks from the order of their hashes into that of their files on the disk. Unlisted blocks come first.
+    /// Brings blocks from the order of their hashes into that of their files on the disk. Unlisted
+    /// blocks come first.
     pub(crate) async fn sort_by_position(self, cx: &Cx, blocks: &[Hash]) -> Vec<ListedFile> {
         if blocks.is_empty() {
             return Vec::new();

@@ -13,7 +13,8 @@ use crate::JobOutcome;
 pub(crate) use files::FilePass;
 pub(crate) use rows::RowPass;
 
-/// The state that passes keep between their slices. Their positions are in rows, so a restart only repeats some work.
+/// The state that passes keep between their slices. Their positions are in rows, so a restart only
+/// repeats some work.
 ///
 /// Only jobs of one slot use it, so no two edits overlap.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +24,8 @@ pub struct PassMemory {
     verdicts: BTreeMap<&'static str, JobOutcome>,
     /// The names of the repairs that have used up their last slice, in the order of these slices.
     pub(crate) paused_repairs: Vec<&'static str>,
-    /// While the search for orphans is paused: the view's `dir_changes` when it retried the pending unlinks.
+    /// While the search for orphans is paused: the view's `dir_changes` when it retried the pending
+    /// unlinks.
     pub(crate) unlinked_at: Option<u64>,
 }
 

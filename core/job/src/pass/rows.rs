@@ -1,7 +1,8 @@
-//! A pass over local rows that pauses after a time slice. A pass that fits into one slice writes nothing.
+//! A pass over local rows that pauses after a time slice. A pass that fits into one slice writes
+//! nothing.
 //!
-//! After a restart, the pass continues, so that frequent restarts starve no row. A whole pass follows, because the previous
-//! process may have left work in the earlier rows.
+//! After a restart, the pass continues, so that frequent restarts starve no row. A whole pass
+//! follows, because the previous process may have left work in the earlier rows.
 
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::meta::{MetaRow, MetaRows};
@@ -63,7 +64,8 @@ impl<'a> RowPass<'a> {
         self.slice.is_over(self.cx)
     }
 
-    /// `next` is the first key of the next slice. Without one, returns the outcome of the whole pass.
+    /// `next` is the first key of the next slice. Without one, returns the outcome of the whole
+    /// pass.
     pub(crate) async fn end_slice(
         self,
         next: Option<Vec<u8>>,

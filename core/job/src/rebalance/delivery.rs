@@ -31,8 +31,8 @@ use crate::{
 };
 
 impl HandOver<'_> {
-    /// Sends rows to those of their holders that have neither them nor something later. Counts the rows that have to wait,
-    /// and has the others judged.
+    /// Sends rows to those of their holders that have neither them nor something later. Counts the
+    /// rows that have to wait, and has the others judged.
     pub(super) async fn hand_over_rows(
         &self,
         table: Table,
@@ -133,8 +133,8 @@ impl HandOver<'_> {
         Some(Op::Enqueue { due: self.cx.own_time().date(), job })
     }
 
-    /// A write that began under the old layout can arrive after the earlier pass, which then proves nothing about its row.
-    /// An eighth of the tombstone delay is for clocks that differ.
+    /// A write that began under the old layout can arrive after the earlier pass, which then proves
+    /// nothing about its row. An eighth of the tombstone delay is for clocks that differ.
     fn choose_judge(&self, row: &PendingRow) -> Judge {
         let margin = self.cx.view().config.tombstone_delay / 8;
         match (self.judged_since, row.written) {
@@ -174,7 +174,8 @@ impl HandOver<'_> {
         Ok(())
     }
 
-    /// Lets old references in doubt be sent if the holders list their data. Its object lives, and may lack just this block.
+    /// Lets old references in doubt be sent if the holders list their data. Its object lives, and
+    /// may lack just this block.
     async fn mark_listed(
         &self,
         references: &mut [Option<PendingRow>],
@@ -263,8 +264,8 @@ impl HandOver<'_> {
         has
     }
 
-    /// The current rows on this node, with their payloads. `None` for damaged rows, and for those that were removed
-    /// meanwhile.
+    /// The current rows on this node, with their payloads. `None` for damaged rows, and for those
+    /// that were removed meanwhile.
     async fn load_full_rows(
         &self,
         table: Table,

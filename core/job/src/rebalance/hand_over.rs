@@ -1,19 +1,22 @@
 //! Hands rows over to their new holders before this node removes them.
 //!
-//! Rows may go once a write quorum of their present holders has each of them, or something later. After an ordinary
-//! change of the layout, that is already so. The comparison then costs a fingerprint for each partition, or the hashes
-//! of its rows where something was written since. After `skip-dead-nodes`, it may not be so: a side that was only cut
-//! off has continued to acknowledge writes.
+//! Rows may go once a write quorum of their present holders has each of them, or something later.
+//! After an ordinary change of the layout, that is already so. The comparison then costs a
+//! fingerprint for each partition, or the hashes of its rows where something was written since.
+//! After `skip-dead-nodes`, it may not be so: a side that was only cut off has continued to
+//! acknowledge writes.
 //!
-//! *Tombstones.* The present holders collect tombstones without asking this node. So a row that all of them lack either
-//! never reached them, or was deleted. A young one never reached them, and is sent to them. An older one is not sent,
-//! because that might revive a deleted object. The [judge](crate::sync::judge) decides whether it
-//! goes, or is [held back](crate::sync::doubtful_rows).
+//! *Tombstones.* The present holders collect tombstones without asking this node. So a row that all
+//! of them lack either never reached them, or was deleted. A young one never reached them, and is
+//! sent to them. An older one is not sent, because that might revive a deleted object. The
+//! [judge](crate::sync::judge) decides whether it goes, or is [held
+//! back](crate::sync::doubtful_rows).
 //!
-//! *Unreferenced data.* Where a holder has an earlier row at the same key, nothing was deleted, and even an old row is
-//! sent. But then its data must be there. If no holder's row names old data, the write was not acknowledged by a write
-//! quorum of the holders. They may have dropped the data, and forgotten that they did. The same applies to parts that are
-//! only in another completion of an upload, however young.
+//! *Unreferenced data.* Where a holder has an earlier row at the same key, nothing was deleted, and
+//! even an old row is sent. But then its data must be there. If no holder's row names old data, the
+//! write was not acknowledged by a write quorum of the holders. They may have dropped the data, and
+//! forgotten that they did. The same applies to parts that are only in another completion of an
+//! upload, however young.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,8 +64,9 @@ pub(super) struct HandOver<'a> {
     /// Whether the operator has published the held rows: they go to the other nodes, deleted or
     /// not, and so does all data.
     pub restore: bool,
-    /// The beginning of an earlier pass over all rows, which held none back, or only discarded ones. The holders then had each
-    /// remaining row, or a later one. So a row that they lack now was deleted, and needs no second question.
+    /// The beginning of an earlier pass over all rows, which held none back, or only discarded
+    /// ones. The holders then had each remaining row, or a later one. So a row that they lack now
+    /// was deleted, and needs no second question.
     pub judged_since: Option<Timestamp>,
     /// Set while a node that returns after a skipped write quorum looks for
     /// [hidden writes](super::hidden_writes). The holders had all writes before this time.
@@ -72,7 +76,8 @@ pub(super) struct HandOver<'a> {
 type PartitionBounds = (Position, Position);
 
 impl HandOver<'_> {
-    /// Continues table by table, first those that others refer to. Returns false if the time slice ends first.
+    /// Continues table by table, first those that others refer to. Returns false if the time slice
+    /// ends first.
     pub(super) async fn run(&self, progress: &mut HandOverProgress) -> Result<bool, PeerError> {
         if progress.tables_done == 0 && progress.after.is_empty() {
             // A time in the future would vouch for holders that lose rows until then.
@@ -104,8 +109,8 @@ impl HandOver<'_> {
         Ok(true)
     }
 
-    /// The partitions that this node no longer holds. Nodes with a role compare full copies among each other. A node
-    /// without a role has to hand them over.
+    /// The partitions that this node no longer holds. Nodes with a role compare full copies among
+    /// each other. A node without a role has to hand them over.
     fn list_released(&self, table: Table) -> Vec<PartitionBounds> {
         let ring = &self.cx.view().ring;
         let me = self.cx.view().node;
@@ -154,7 +159,8 @@ impl HandOver<'_> {
         Ok(differing.map(|(_, positions)| *positions).collect())
     }
 
-    /// The partitions in which the holders' rows of this table may [name data](super::named_data) that the pass has not sent.
+    /// The partitions in which the holders' rows of this table may [name data](super::named_data)
+    /// that the pass has not sent.
     async fn find_incomplete(
         &self,
         table: Table,
@@ -162,7 +168,8 @@ impl HandOver<'_> {
         progress: &HandOverProgress,
     ) -> Result<BTreeSet<PartitionBounds>, PeerError> {
         let mut incomplete = BTreeSet::new();
-        // After a discard, missing rows count as deleted. But another node may have published their object meanwhile.
+        // After a discard, missing rows count as deleted. But another node may have published their
+        // object meanwhile.
         let has_met_doubt = progress.has_kept_rows || self.judged_since.is_some();
         if has_met_doubt {
             for named in super::named_data::list_named_tables(table) {
@@ -225,7 +232,8 @@ impl HandOver<'_> {
         Ok(())
     }
 
-    /// [`Self::hand_over_rows`]. The first rows of a pass that have to wait get a second try, and then mark its [`ResumePoint`].
+    /// [`Self::hand_over_rows`]. The first rows of a pass that have to wait get a second try, and
+    /// then mark its [`ResumePoint`].
     async fn hand_over_with_retry(
         &self,
         table: Table,
@@ -275,8 +283,8 @@ impl HandOver<'_> {
         lacking.map(|(_, row)| row).collect()
     }
 
-    /// The answers of the members of these sets. Members that do not answer are omitted, and so are those whose clocks the
-    /// view lacks: without them, old rows might look young.
+    /// The answers of the members of these sets. Members that do not answer are omitted, and so are
+    /// those whose clocks the view lacks: without them, old rows might look young.
     pub(super) async fn read_from_all<'s, T>(
         &self,
         sets: impl IntoIterator<Item = &'s Replicas<'s>>,
@@ -306,8 +314,8 @@ fn key_range(table: Table, positions: PartitionBounds) -> RowRange {
     if FULL_COPY_TABLES.contains(&table) { key::ALL } else { key::partition_range(positions) }
 }
 
-/// Whether a write quorum of each set has it. In every consistency mode, this means the quorum that overlaps with that
-/// of reads.
+/// Whether a write quorum of each set has it. In every consistency mode, this means the quorum that
+/// overlaps with that of reads.
 pub(super) fn has_write_quorum(sets: &[Replicas<'_>], has: impl Fn(&NodeId) -> bool) -> bool {
     sets.iter().all(|set| {
         let holders = set.nodes.iter().filter(|node| has(node)).count();

@@ -1,8 +1,10 @@
-//! Completes objects, parts and uploads that the present holders have without their manifests, parts or lists of blocks.
+//! Completes objects, parts and uploads that the present holders have without their manifests,
+//! parts or lists of blocks.
 //!
-//! A sync may fetch an object before these rows. If its source is lost at that moment and returns later, that source has their
-//! only copies. They are old and in doubt, so the [hand-over](super::hand_over) does not send them in their own tables. But a row
-//! of a holder that names them proves that they were not deleted.
+//! A sync may fetch an object before these rows. If its source is lost at that moment and returns
+//! later, that source has their only copies. They are old and in doubt, so the
+//! [hand-over](super::hand_over) does not send them in their own tables. But a row of a holder that
+//! names them proves that they were not deleted.
 
 use std::collections::BTreeSet;
 
@@ -67,10 +69,11 @@ impl NamedData {
 }
 
 impl HandOver<'_> {
-    /// Looks at the holders' objects, parts or uploads in a range of one partition, and sends the block lists, manifests and
-    /// parts that these refer to.
+    /// Looks at the holders' objects, parts or uploads in a range of one partition, and sends the
+    /// block lists, manifests and parts that these refer to.
     ///
-    /// The holders' rows count, not this node's: an overwrite may have moved an object to the key of a version.
+    /// The holders' rows count, not this node's: an overwrite may have moved an object to the key
+    /// of a version.
     pub(super) async fn complete_owners(
         &self,
         table: Table,
@@ -112,7 +115,8 @@ impl HandOver<'_> {
         for (row_key, value) in owners {
             named.add_owner(table, parse_position(table, row_key)?, value);
         }
-        // Named rows go to the holders regardless of their age, like those that the operator has restored.
+        // Named rows go to the holders regardless of their age, like those that the operator has
+        // restored.
         let sender = HandOver { restore: true, ..*self };
         sender.send_lists(sets, named.lists, progress).await?;
         for pages in Vec::from_iter(named.pages).chunks(ROWS_PER_BATCH) {
@@ -149,7 +153,8 @@ impl HandOver<'_> {
         self.hand_over_page(table, sets, rows, progress).await
     }
 
-    /// The lists that the holders' copies of these pages name. A client may have completed the upload without this node.
+    /// The lists that the holders' copies of these pages name. A client may have completed the
+    /// upload without this node.
     async fn read_holders_lists(
         &self,
         pages: &[NamedPage],

@@ -1,15 +1,18 @@
 //! Offloads rows and blocks of partitions that other nodes hold after a change of the layout.
 //!
-//! First, `job::rebalance::hand_over` sends rows to the present holders that lack them. Only after all are handed over, this node
-//! removes its own. It removes a reference only when every present holder of the block has answered, and each of them
-//! that needs the block has its file. The hook then queues the block to be deleted. Until then, this node is a source
-//! for holders that still have to fetch it.
+//! First, `job::rebalance::hand_over` sends rows to the present holders that lack them. Only after
+//! all are handed over, this node removes its own. It removes a reference only when every present
+//! holder of the block has answered, and each of them that needs the block has its file. The hook
+//! then queues the block to be deleted. Until then, this node is a source for holders that still
+//! have to fetch it.
 //!
-//! Usually, a new holder has just verified the copy that replaces this one. If the number of copies falls, there is no such
-//! holder. So the remaining ones verify their files first, and replace a damaged one.
+//! Usually, a new holder has just verified the copy that replaces this one. If the number of copies
+//! falls, there is no such holder. So the remaining ones verify their files first, and replace a
+//! damaged one.
 //!
-//! A node that a recovery has called lost removes nothing: its disks may have data whose rows are lost. Neither does
-//! a node that [withholds](damage) damaged rows: a salvage restores a reference from the list of its data.
+//! A node that a recovery has called lost removes nothing: its disks may have data whose rows are
+//! lost. Neither does a node that [withholds](damage) damaged rows: a salvage restores a reference
+//! from the list of its data.
 
 use mews_base::id::Position;
 use mews_cluster::{
@@ -62,7 +65,8 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let stored = load_progress(cx).await?;
     let mut row = stored.clone();
     row.follow_layouts(view);
-    // Rows also arrive after the end: from requests that began under an older layout, and from detached calls.
+    // Rows also arrive after the end: from requests that began under an older layout, and from
+    // detached calls.
     let is_clean = !has_released_rows(cx, view.node, &SHARDED_TABLES).await?;
     if row.stays_ended(view, is_clean) {
         return Ok(JobOutcome::Done);
@@ -93,7 +97,8 @@ async fn rewind_pass(cx: &Cx, ended: &HandOverProgress) -> HandOverProgress {
     HandOverProgress { blocked: ended.blocked, ..HandOverProgress::default() }
 }
 
-/// Goes from phase to phase, until one has to wait. `is_clean` says that the run has begun without rows to offload.
+/// Goes from phase to phase, until one has to wait. `is_clean` says that the run has begun without
+/// rows to offload.
 async fn run_phases(
     cx: &Cx,
     slice: TimeSlice,
@@ -149,7 +154,8 @@ async fn run_phases(
     }
 }
 
-/// Puts held rows back into their tables, if the operator has asked for it. The hand-over then begins again.
+/// Puts held rows back into their tables, if the operator has asked for it. The hand-over then
+/// begins again.
 async fn publish_held_rows(cx: &Cx, slice: TimeSlice) -> Result<JobOutcome, PeerError> {
     let version = cx.view().ring.version();
     let oldest = cx.view().ring.oldest();
@@ -224,8 +230,9 @@ pub async fn read_state(cx: &Cx) -> Result<OffloadProgress, PeerError> {
         Phase::Removing => !row.needs_verification(cx.view()) && !row.awaits_references(cx.view()),
         Phase::Ended => true,
     };
-    // Only a node that holds nothing has passed all its rows on. The version of a holder would count as a proof if the
-    // other side of a fork has lost this node in a version with the same number.
+    // Only a node that holds nothing has passed all its rows on. The version of a holder would
+    // count as a proof if the other side of a fork has lost this node in a version with the same
+    // number.
     let view = cx.view();
     let has_left = row.is_current(view) && !view.ring.list_storage_nodes().contains(&view.node);
     let handed_over = if has_handed_over && has_left { row.oldest } else { 0 };

@@ -1,8 +1,10 @@
-//! Hands over the old parts that the holders' open uploads lack, as a step of [`named_data`](super::named_data).
+//! Hands over the old parts that the holders' open uploads lack, as a step of
+//! [`named_data`](super::named_data).
 //!
-//! An open upload proves that its parts were not deleted. But it does not name their data, so the holders may have dropped that
-//! as an interrupted write. A client could then complete an unreadable object. So a part is sent only if the holders refer to
-//! all its blocks, and is [held back](doubtful_rows) otherwise.
+//! An open upload proves that its parts were not deleted. But it does not name their data, so the
+//! holders may have dropped that as an interrupted write. A client could then complete an
+//! unreadable object. So a part is sent only if the holders refer to all its blocks, and is [held
+//! back](doubtful_rows) otherwise.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +37,8 @@ impl HandOver<'_> {
         uploads: &Rows,
         progress: &mut HandOverProgress,
     ) -> Result<(), PeerError> {
-        // A restoration has sent all parts. After a row that waits, the next attempt comes here again.
+        // A restoration has sent all parts. After a row that waits, the next attempt comes here
+        // again.
         if self.restore || progress.waiting > 0 {
             return Ok(());
         }
@@ -70,7 +73,8 @@ impl HandOver<'_> {
         let mut whole = Rows::new();
         let mut doubtful = Vec::new();
         for ((row_key, value), theirs) in parts.iter().zip(theirs) {
-            // The pass over the parts has judged a damaged row, and one that differs from the holders' row.
+            // The pass over the parts has judged a damaged row, and one that differs from the
+            // holders' row.
             let Stored::Sound(encoded) = value else { continue };
             if theirs.as_ref().is_some_and(|theirs| theirs != value) {
                 continue;
@@ -96,7 +100,8 @@ impl HandOver<'_> {
     }
 }
 
-/// Whether this node has the whole list of the part, and each block has a live reference on its holders.
+/// Whether this node has the whole list of the part, and each block has a live reference on its
+/// holders.
 async fn has_all_references(
     cx: &Cx,
     position: Position,

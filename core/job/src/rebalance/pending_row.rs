@@ -1,4 +1,5 @@
-//! The pure decisions of a [hand-over](super::hand_over) about one row: whether a holder gets it, and what becomes of it here.
+//! The pure decisions of a [hand-over](super::hand_over) about one row: whether a holder gets it,
+//! and what becomes of it here.
 
 use std::collections::BTreeMap;
 
@@ -50,12 +51,14 @@ pub(super) enum RowVerdict {
     Obsolete,
     /// A later attempt asks the holders again.
     Wait,
-    /// The object or upload was deleted. Its row goes at once, so that it stays deleted if the operator publishes others.
+    /// The object or upload was deleted. Its row goes at once, so that it stays deleted if the
+    /// operator publishes others.
     Forget,
     /// The row may be the last copy, so the operator decides.
     Hold,
-    /// The row is in doubt, and belongs to an object or upload at its position. It stays in its table, and shares that fate.
-    /// If the holders have its owner, [`named_data`](super::named_data) sends a list, a manifest or a part.
+    /// The row is in doubt, and belongs to an object or upload at its position. It stays in its
+    /// table, and shares that fate. If the holders have its owner,
+    /// [`named_data`](super::named_data) sends a list, a manifest or a part.
     FollowOwner,
     /// The row is damaged, and no holder has a copy.
     Withhold,
@@ -124,13 +127,13 @@ pub(super) struct PendingRow {
     pub key: Vec<u8>,
     pub value: Vec<u8>,
     pub inline: Option<serde_bytes::ByteBuf>,
-    /// The holders may have deleted the row, and collected its tombstone. False for a young row, for one that the operator has
-    /// restored, and for a reference whose data the holders list.
+    /// The holders may have deleted the row, and collected its tombstone. False for a young row,
+    /// for one that the operator has restored, and for a reference whose data the holders list.
     pub may_be_deleted: bool,
     /// The holders have the rows that it refers to.
     pub is_complete: bool,
-    /// The holders may have dropped its data, unless one of them names the data. If a write quorum was skipped, a young
-    /// row can complete an old upload whose parts they have.
+    /// The holders may have dropped its data, unless one of them names the data. If a write quorum
+    /// was skipped, a young row can complete an old upload whose parts they have.
     pub may_lack_data: bool,
     /// If the holders have dropped its data, they remember that.
     pub is_data_young: bool,
@@ -162,7 +165,8 @@ impl PendingRow {
         is_on_too_few && self.is_complete && self.may_be_deleted
     }
 
-    /// `if_missing` is the verdict of the judge, which counts only for a row that the holders can neither have nor get.
+    /// `if_missing` is the verdict of the judge, which counts only for a row that the holders can
+    /// neither have nor get.
     pub(super) fn judge(
         &self,
         table: Table,
@@ -189,7 +193,8 @@ impl PendingRow {
             return RowVerdict::Obsolete;
         }
         let is_owner = matches!(table, Table::Object | Table::Upload);
-        // The object of a reference may be held at another node. A part that would replace one of the holders has its upload there.
+        // The object of a reference may be held at another node. A part that would replace one of
+        // the holders has its upload there.
         let stands_alone =
             table == Table::BlockRef || (table == Table::Part && !holders.all_lack_key);
         match if_missing {
@@ -215,7 +220,8 @@ impl PendingRow {
         let unchanged = match (may_be_deleted, theirs) {
             (false, _) => None,
             (true, None) => return SendDecision::Never,
-            // A row that exists there has not been deleted. The guard covers a deletion at this moment.
+            // A row that exists there has not been deleted. The guard covers a deletion at this
+            // moment.
             (true, Some(theirs)) => {
                 Some(Guard::Unchanged { table, key: key.clone(), value: theirs.clone() })
             }

@@ -1,5 +1,5 @@
-//! Repairs of counts: the contents of buckets, the references of blocks, and the fingerprints by which replicas compare
-//! rows.
+//! Repairs of counts: the contents of buckets, the references of blocks, and the fingerprints by
+//! which replicas compare rows.
 
 use mews_base::id::{BucketId, Position};
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
@@ -21,7 +21,8 @@ const BLOCKS_PER_RECOUNT: usize = 64;
 
 const POSITIONS_PER_STEP: usize = 256;
 
-/// Launches the repair of counters if a count may be wrong. A running repair may have passed that count, so a new one follows.
+/// Launches the repair of counters if a count may be wrong. A running repair may have passed that
+/// count, so a new one follows.
 pub(super) async fn launch_due_recount(cx: &Cx) -> Result<(), PeerError> {
     if !meta::RECOUNT_DUE.exists(cx).await?
         || is_running(cx, Repair::Counters).await?
@@ -33,8 +34,8 @@ pub(super) async fn launch_due_recount(cx: &Cx) -> Result<(), PeerError> {
     commit_local(cx, vec![begin, meta::RECOUNT_DUE.remove_op()]).await
 }
 
-/// Each row that the repair of tables replaces requests a recount, and one at its end serves all. The recount does not wait
-/// for a repair that fails, because a replica may be away for weeks.
+/// Each row that the repair of tables replaces requests a recount, and one at its end serves all.
+/// The recount does not wait for a repair that fails, because a replica may be away for weeks.
 async fn is_replacing_rows(cx: &Cx) -> Result<bool, PeerError> {
     let row = Repair::Tables.progress_row().read_sound(cx).await?;
     Ok(row.is_some_and(|row| row.repaired > 0)
@@ -67,8 +68,8 @@ impl RepairRun<'_> {
         Ok(self.row.advance_to(next))
     }
 
-    /// Verifies the next rows. After the last, recomputes the fingerprints of the next positions, for the comparisons of
-    /// the next sync.
+    /// Verifies the next rows. After the last, recomputes the fingerprints of the next positions,
+    /// for the comparisons of the next sync.
     pub(super) async fn repair_tables(&mut self) -> Result<bool, PeerError> {
         if self.verify_rows().await? {
             return Ok(true);

@@ -1,4 +1,5 @@
-//! Finds objects that need an old encryption key, and rewrites them. A key is old if it is not this node's first one.
+//! Finds objects that need an old encryption key, and rewrites them. A key is old if it is not this
+//! node's first one.
 //!
 //! Each node handles the positions for which it is the first holder.
 
@@ -38,7 +39,8 @@ fn find_old_key(view: &View, table: Table, row_key: &[u8], value: &Stored) -> Op
 /// Where [`list_old`] continues: the table, and the key of the next row.
 pub type ScanCursor = (Table, Vec<u8>);
 
-/// Some objects, versions and uploads that need an old key, from `cursor` on. Also returns the next cursor, if rows are left.
+/// Some objects, versions and uploads that need an old key, from `cursor` on. Also returns the next
+/// cursor, if rows are left.
 pub async fn list_old(
     cx: &Cx,
     mut cursor: ScanCursor,

@@ -18,7 +18,8 @@ const BYTES_PER_STEP: usize = 256 << 20;
 /// Failed moves that a rebalance logs as errors.
 const ERRORS_LOGGED: u64 = 10;
 
-/// With one data directory, no file can move. A pass would only end the report of an earlier failure.
+/// With one data directory, no file can move. A pass would only end the report of an earlier
+/// failure.
 pub(super) async fn needs_rebalance(cx: &Cx) -> Result<bool, PeerError> {
     let dirs = cx.run_chore(BlockChore::IdentifyDirs).await?.into_dirs();
     Ok(dirs.markers.len() > 1

@@ -24,7 +24,8 @@ pub(super) fn order_by_reach(view: &View, mut nodes: Vec<NodeId>) -> Vec<NodeId>
 
 /// For each lookup, whether `is_sound` holds for the rows of all its nodes.
 ///
-/// False proves nothing, because a node may have failed. The caller then examines that item by itself.
+/// False proves nothing, because a node may have failed. The caller then examines that item by
+/// itself.
 pub(super) async fn confirm_items<const N: usize>(
     cx: &Cx,
     lookups: &[Lookup<N>],

@@ -1,4 +1,5 @@
-//! Restores the references that listed blocks lack. That frees nothing, so it runs by itself and waits for no doubt.
+//! Restores the references that listed blocks lack. That frees nothing, so it runs by itself and
+//! waits for no doubt.
 
 use std::time::Duration;
 
@@ -29,7 +30,8 @@ const CONCURRENT_BLOCKS: usize = 16;
 /// In the monthly pass, only the first holder of a list checks it.
 const MONTHLY_PASS: u8 = 0;
 
-/// A new request begins a running pass again, because the pass may be past the new lists. A retry waits for its end.
+/// A new request begins a running pass again, because the pass may be past the new lists. A retry
+/// waits for its end.
 pub(super) async fn launch_requested_pass(cx: &Cx) -> Result<(), PeerError> {
     let Some(due) = DUE_ROW.read(cx).await? else { return Ok(()) };
     let due = due.sound().unwrap_or(AT_ONCE);
@@ -91,8 +93,9 @@ fn parse_listed_block(row_key: &[u8], value: &Stored) -> Result<ListedBlock, Pee
     })
 }
 
-/// Leaves out the blocks with a live reference. One holder is enough, because anti-entropy brings its reference to the others.
-/// The deletion of files relies on a requested pass, which therefore believes only this node or a read quorum.
+/// Leaves out the blocks with a live reference. One holder is enough, because anti-entropy brings
+/// its reference to the others. The deletion of files relies on a requested pass, which therefore
+/// believes only this node or a read quorum.
 async fn remove_referenced(
     cx: &Cx,
     blocks: Vec<ListedBlock>,
@@ -121,7 +124,8 @@ fn is_live_reference(rows: &[Option<Stored>]) -> bool {
 async fn restore_block(cx: &Cx, listed: ListedBlock) -> Result<ReferenceOutcome, PeerError> {
     let may_be_written = !is_old(cx, listed.data);
     match listed.restore_reference(cx, may_be_written).await {
-        // One damaged row must not keep the later blocks from their references. The read has reported it.
+        // One damaged row must not keep the later blocks from their references. The read has
+        // reported it.
         Err(PeerError::Store(StoreError::Damaged { .. })) => Ok(ReferenceOutcome::Skipped),
         // That is also the answer while a damaged row keeps a quorum from agreeing.
         Err(PeerError::Busy) => Ok(ReferenceOutcome::Blocked),

@@ -1,8 +1,9 @@
-//! Repairs: complete checks of data that is otherwise assumed to be right, launched by an operator or periodically.
+//! Repairs: complete checks of data that is otherwise assumed to be right, launched by an operator
+//! or periodically.
 //!
-//! Launching a repair writes a row. The job continues from the position in that row, one time slice at a time, and
-//! removes the row at the end. So a repair survives a restart, and delays a change of the layout by no more than a
-//! slice. Any node can watch and cancel it.
+//! Launching a repair writes a row. The job continues from the position in that row, one time slice
+//! at a time, and removes the row at the end. So a repair survives a restart, and delays a change
+//! of the layout by no more than a slice. Any node can watch and cancel it.
 
 mod counts;
 pub mod encryption_keys;
@@ -49,8 +50,8 @@ pub(super) use rows::describe_row;
 #[cfg(test)]
 pub(super) use rows::list_verified_tables;
 
-/// Periodic repairs, with the interval between the end of one and the start of the next. A row that is never read may
-/// rot unnoticed.
+/// Periodic repairs, with the interval between the end of one and the start of the next. A row that
+/// is never read may rot unnoticed.
 const PERIODIC_REPAIRS: [(Repair, Duration); 4] = [
     (Repair::Objects, MONTH),
     (Repair::Tables, MONTH),
@@ -60,12 +61,12 @@ const PERIODIC_REPAIRS: [(Repair, Duration); 4] = [
 
 const MONTH: Duration = Duration::from_hours(30 * 24);
 
-/// Younger data is skipped, because its writer may still be active. Final commits are refused a day after the data was
-/// begun. The second day is for clocks that differ.
+/// Younger data is skipped, because its writer may still be active. Final commits are refused a day
+/// after the data was begun. The second day is for clocks that differ.
 const ORPHAN_AGE_MIN: Duration = Duration::from_hours(2 * 24);
 
-/// The longest time between two saves of a mere position. A save after each page would write about 25 kB, because the next
-/// page pushes the changed ones out of the database's cache.
+/// The longest time between two saves of a mere position. A save after each page would write about
+/// 25 kB, because the next page pushes the changed ones out of the database's cache.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The items that the last run of a repair could not repair.
@@ -77,7 +78,8 @@ pub struct Unrepaired {
     pub names: Vec<String>,
 }
 
-/// Launches a repair on this node. Returns false if it is already running. Only [`unclaimed::launch_search`] lets it free data.
+/// Launches a repair on this node. Returns false if it is already running. Only
+/// [`unclaimed::launch_search`] lets it free data.
 pub async fn launch(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
     if is_running(cx, repair).await? {
         return Ok(false);
@@ -204,7 +206,8 @@ async fn list_in_turn(cx: &Cx) -> Result<Vec<(Repair, RepairRow)>, PeerError> {
     let paused = PassMemory::edit(cx, tidy).await;
     sort::by_key(&mut repairs, |(repair, _)| {
         let turn = paused.iter().position(|name| *name == repair.name());
-        // The repair of tables takes longest. Missing copies and references are more urgent than unclaimed data.
+        // The repair of tables takes longest. Missing copies and references are more urgent than
+        // unclaimed data.
         (turn, *repair == Repair::Tables, repair.searches_unclaimed_data())
     });
     Ok(repairs)
@@ -249,7 +252,8 @@ impl RepairRun<'_> {
             let more = match self.take_step(repair).await {
                 Ok(more) => more,
                 Err(StepError::Failed(error)) => {
-                    // Keep the earlier steps, or an unreliable peer would allow only one step for each retry.
+                    // Keep the earlier steps, or an unreliable peer would allow only one step for
+                    // each retry.
                     if row_before != stored {
                         self.row = row_before;
                         self.search = search_before;
@@ -327,7 +331,8 @@ impl RepairRun<'_> {
         Ok(matches!(cx.commit(cx.view().node, batch).await?, Outcome::Applied(_)))
     }
 
-    /// The batch that ends a repair. If it is refused because of new damage, the next run repeats the last step.
+    /// The batch that ends a repair. If it is refused because of new damage, the next run repeats
+    /// the last step.
     async fn build_last_batch(&self, repair: Repair) -> Result<Batch, PeerError> {
         let Self { cx, row, .. } = self;
         let RepairRow { checked, repaired, .. } = row;
@@ -374,7 +379,8 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// Whether the stored end of a repair is in the past, and neither it nor the present is from a clock that was never set.
+/// Whether the stored end of a repair is in the past, and neither it nor the present is from a
+/// clock that was never set.
 fn is_plausible_end(ended: Timestamp, now: TrustedTime) -> bool {
     ended <= now.date() && ended.is_set() == now.date().is_set()
 }
@@ -385,7 +391,8 @@ fn is_old(cx: &Cx, id: VersionId) -> bool {
     now.is_some_and(|now| now.has_reached(id.stamp().wall().after(ORPHAN_AGE_MIN)))
 }
 
-/// Whether this node is responsible among the holders of a position. The others need not repeat its checks.
+/// Whether this node is responsible among the holders of a position. The others need not repeat its
+/// checks.
 pub(super) fn is_first_holder(view: &View, position: Position) -> bool {
     view.ring.holders(position).into_iter().min() == Some(view.node)
 }

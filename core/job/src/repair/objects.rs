@@ -1,4 +1,5 @@
-//! Checks the rows of objects, versions and uploads: what is listed must be readable, and its encryption key recorded.
+//! Checks the rows of objects, versions and uploads: what is listed must be readable, and its
+//! encryption key recorded.
 //!
 //! It also runs once on a database that it has never checked, which may have unreadable versions
 //! and unfinished undeletes.
@@ -122,7 +123,8 @@ fn must_check(view: &View, position: Position) -> bool {
     running.min() == Some(view.node)
 }
 
-/// Removes the records of keys that neither this repair nor a write has found in use since the repair began.
+/// Removes the records of keys that neither this repair nor a write has found in use since the
+/// repair began.
 async fn forget_unused_keys(cx: &Cx) -> Result<(), PeerError> {
     // These rows may need any key.
     if read_damage_count(cx).await?.is_some() || doubtful_rows::count_rows(cx).await? > 0 {
@@ -188,7 +190,8 @@ async fn restore_version_row(
     Ok(true)
 }
 
-/// Queues a promotion for those of these objects that have a version and no object row. Returns their number.
+/// Queues a promotion for those of these objects that have a version and no object row. Returns
+/// their number.
 async fn queue_promotions(cx: &Cx, row_keys: Vec<Vec<u8>>) -> Result<u64, PeerError> {
     let lookups = row_keys.iter().map(|row_key| (Table::Object, row_key.clone())).collect();
     let mut ops = Vec::new();

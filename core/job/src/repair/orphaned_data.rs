@@ -1,10 +1,11 @@
 //! The operator's repairs that drop orphaned data and uploads: no row refers to them.
 //!
-//! For each position, the repair gathers ids that have rows there, a bounded number at a time. It skips ids so young
-//! that a writer may still use them. Then it removes the ids that an object, a proposal, a part or a manifest on any holder
-//! refers to, and queues the others to be dropped.
+//! For each position, the repair gathers ids that have rows there, a bounded number at a time. It
+//! skips ids so young that a writer may still use them. Then it removes the ids that an object, a
+//! proposal, a part or a manifest on any holder refers to, and queues the others to be dropped.
 //!
-//! An orphan proves no fault. Its regular cleanup may still be queued, or wait for a node that was off.
+//! An orphan proves no fault. Its regular cleanup may still be queued, or wait for a node that was
+//! off.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,8 @@ use crate::{
     rows::{commit_local, malformed_key, parse_position},
 };
 
-/// Ids gathered at a time, which take about 25 MB at the peak. For each such group, all rows of the position are read once.
+/// Ids gathered at a time, which take about 25 MB at the peak. For each such group, all rows of the
+/// position are read once.
 const DATA_IDS_PER_SCAN: usize = 500_000;
 
 impl RepairRun<'_> {
@@ -38,8 +40,8 @@ impl RepairRun<'_> {
         self.drop_next_orphans(Table::BlockList, &referrers).await
     }
 
-    /// Queues the next orphaned uploads to be dropped: they have parts or a manifest, but no upload or object row refers to
-    /// them.
+    /// Queues the next orphaned uploads to be dropped: they have parts or a manifest, but no upload
+    /// or object row refers to them.
     pub(super) async fn drop_orphaned_uploads(&mut self) -> Result<bool, StepError> {
         let table = if self.row.pass == 0 { Table::Part } else { Table::Manifest };
         if self.drop_next_orphans(table, &[Table::Claim, Table::Upload, Table::Object]).await? {
@@ -68,7 +70,8 @@ impl RepairRun<'_> {
         };
         let slice = TimeSlice::begin(cx);
         for page in Vec::from_iter(orphans).chunks(PAGE_ROWS) {
-            // The permit and the consent age, and other jobs wait. The next step proves the rest anew.
+            // The permit and the consent age, and other jobs wait. The next step proves the rest
+            // anew.
             if slice.is_over(cx) {
                 self.row.after = key::data_range(position, page[0]).0;
                 self.row.checked -= ids.iter().filter(|id| **id >= page[0]).count() as u64;
@@ -120,7 +123,8 @@ impl RepairRun<'_> {
                 let id = key::data_of(row_key).ok_or_else(|| malformed_key(table, row_key))?;
                 if ids.last() != Some(&id) {
                     ids.push(id);
-                    // The next page skips the other rows of the id. No key follows those of the greatest id.
+                    // The next page skips the other rows of the id. No key follows those of the
+                    // greatest id.
                     self.row.after =
                         key::data_range(position, id).1.unwrap_or_else(|| vec![0xff; 64]);
                 }
@@ -133,7 +137,8 @@ impl RepairRun<'_> {
         Ok(ids)
     }
 
-    /// Those of `ids` that no row of the `referrers` names on any holder. `None` if there are none, or the repair only counts them.
+    /// Those of `ids` that no row of the `referrers` names on any holder. `None` if there are none,
+    /// or the repair only counts them.
     async fn select_orphans(
         &mut self,
         position: Position,
@@ -141,7 +146,8 @@ impl RepairRun<'_> {
         mut ids: BTreeSet<VersionId>,
     ) -> Result<Option<(Permit, BTreeSet<VersionId>)>, StepError> {
         let Self { cx, .. } = *self;
-        // In a healthy store, this node's own rows name all data. That needs neither a permit nor another node.
+        // In a healthy store, this node's own rows name all data. That needs neither a permit nor
+        // another node.
         remove_named(cx, &[cx.view().node], position, referrers, &mut ids).await?;
         if ids.is_empty() {
             return Ok(None);
@@ -174,7 +180,8 @@ async fn remove_named(
     Ok(())
 }
 
-/// Returns the number of queued drops. `job::intents` handles data with an open intent on any holder.
+/// Returns the number of queued drops. `job::intents` handles data with an open intent on any
+/// holder.
 async fn drop_data(
     cx: &Cx,
     permit: Permit,

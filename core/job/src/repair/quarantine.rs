@@ -1,7 +1,9 @@
-//! The last passes of the repair `block-refs`, which delete the files that the [daily search](crate::orphans) has quarantined.
+//! The last passes of the repair `block-refs`, which delete the files that the [daily
+//! search](crate::orphans) has quarantined.
 //!
-//! A file looks orphaned if its reference is lost, although a list on any node may name it. So all storage nodes restore their
-//! references first. Then the holders of each block say whether they need the file.
+//! A file looks orphaned if its reference is lost, although a list on any node may name it. So all
+//! storage nodes restore their references first. Then the holders of each block say whether they
+//! need the file.
 
 use mews_base::id::Hash;
 use mews_store::Batch;

@@ -1,10 +1,11 @@
 //! The repair `block-refs`, and its pass that drops the references whose data is gone.
 //!
-//! A reference is garbage if its data is two days old and does not list any block: data is dropped as a whole, its list
-//! last. So checking a reference costs one row, however long the list is.
+//! A reference is garbage if its data is two days old and does not list any block: data is dropped
+//! as a whole, its list last. So checking a reference costs one row, however long the list is.
 //!
-//! An interrupted write may leave a reference to a block that the data does not list. A job that drops the data follows
-//! the list, and would miss that reference. So this repair itself decides whether to drop unfinished data.
+//! An interrupted write may leave a reference to a block that the data does not list. A job that
+//! drops the data follows the list, and would miss that reference. So this repair itself decides
+//! whether to drop unfinished data.
 
 use std::collections::BTreeMap;
 
@@ -111,7 +112,8 @@ async fn select_unlisted(cx: &Cx, by_data: BlocksByData) -> Result<BlocksByData,
     Ok(pairs.filter(|(_, remains)| *remains != DataRemains::List).map(|(data, _)| data).collect())
 }
 
-/// Leaves out the data whose first block the nearest holder lists. In a healthy store, that is all data.
+/// Leaves out the data whose first block the nearest holder lists. In a healthy store, that is all
+/// data.
 async fn remove_listed(cx: &Cx, by_data: BlocksByData) -> Result<BlocksByData, PeerError> {
     let view = cx.view();
     let mut lookups = Vec::new();
@@ -156,7 +158,8 @@ async fn drop_references(
     Ok(())
 }
 
-/// Whether only references are left of the data. If its writer has left it unfinished, decides now whether to drop it.
+/// Whether only references are left of the data. If its writer has left it unfinished, decides now
+/// whether to drop it.
 ///
 /// Call with a permit. A hand-over may have brought the list, and ended before that permit.
 async fn prove_dropped(data: DataRef<'_>) -> Result<bool, CleanupError> {

@@ -24,8 +24,8 @@ use crate::{
 /// Counts that only this node has. The repair of counters recomputes them.
 const COUNTER_TABLES: [Table; 3] = [Table::BlockCount, Table::Counter, Table::OpenUpload];
 
-/// State that only this node has. Only a salvage knows how to do without one of its rows. The jobs that work through the
-/// other local tables deal with their damaged rows.
+/// State that only this node has. Only a salvage knows how to do without one of its rows. The jobs
+/// that work through the other local tables deal with their damaged rows.
 const STATE_TABLES: [Table; 2] = [Table::Meta, Table::Ballot];
 
 /// The tables that the repair verifies, one in each pass.
@@ -53,7 +53,8 @@ impl RepairRun<'_> {
         }
         if table == Table::Object {
             for (row_key, object) in find_lost_payloads(cx, &page.rows).await? {
-                // At any time, the object may be replaced, and kept as a version with the same payload.
+                // At any time, the object may be replaced, and kept as a version with the same
+                // payload.
                 let kept = object.to_version_row(row_key, true).map(|(key, _)| key);
                 for key in [row_key].into_iter().chain(&kept) {
                     let read = Read::Object { key: key.clone(), payload: true };
@@ -75,7 +76,8 @@ impl RepairRun<'_> {
         Ok(true)
     }
 
-    /// Removes a damaged payload that no object has. A write over a damaged object row leaves the row's payload behind.
+    /// Removes a damaged payload that no object has. A write over a damaged object row leaves the
+    /// row's payload behind.
     async fn remove_stranded_payload(&mut self, payload_key: &[u8]) -> Result<(), PeerError> {
         // The salvage that other damage needs drops the payload too, without a search.
         if self.row.failed > 0 || may_have_object(self.cx, payload_key).await? {
@@ -86,14 +88,15 @@ impl RepairRun<'_> {
         Ok(())
     }
 
-    /// Returns whether the row could be replaced, and counts that. Fails if a later attempt may succeed, for example
-    /// because a replica is away.
+    /// Returns whether the row could be replaced, and counts that. Fails if a later attempt may
+    /// succeed, for example because a replica is away.
     async fn repair_row(&mut self, table: Table, row_key: &[u8]) -> Result<bool, PeerError> {
         let Self { cx, .. } = *self;
         let is_repaired = if COUNTER_TABLES.contains(&table) {
             true
         } else if table == Table::Queue {
-            // The job `queue` would drop the entry too, but only when the entry is due, which may take days.
+            // The job `queue` would drop the entry too, but only when the entry is due, which may
+            // take days.
             log::error!("dropping damaged queue entry {}", hex::encode(row_key));
             remove_if_damaged(cx, table, row_key).await?;
             true
@@ -189,7 +192,8 @@ async fn may_have_object(cx: &Cx, payload_key: &[u8]) -> Result<bool, PeerError>
     Ok(false)
 }
 
-/// A row of dropped data is not restored: the other replicas have removed theirs, and the job that drops it cannot read this one.
+/// A row of dropped data is not restored: the other replicas have removed theirs, and the job that
+/// drops it cannot read this one.
 async fn remove_or_restore(cx: &Cx, table: Table, row_key: &[u8]) -> Result<(), PeerError> {
     if [Table::Part, Table::Manifest, Table::BlockList].contains(&table)
         && let Some(data) = key::data_of(row_key)
@@ -209,10 +213,11 @@ async fn remove_or_restore(cx: &Cx, table: Table, row_key: &[u8]) -> Result<(), 
     restore_from_replicas(cx, table, row_key).await
 }
 
-/// Reads a row that is damaged here. A quorum of the other replicas answers, and restores the row on this node. Fails
-/// unless the damage is gone then.
+/// Reads a row that is damaged here. A quorum of the other replicas answers, and restores the row
+/// on this node. Fails unless the damage is gone then.
 ///
-/// A row that no other replica has stays damaged: it may have been acknowledged while the store had one copy.
+/// A row that no other replica has stays damaged: it may have been acknowledged while the store had
+/// one copy.
 async fn restore_from_replicas(cx: &Cx, table: Table, row_key: &[u8]) -> Result<(), PeerError> {
     let read = full_row_read(table, row_key);
     let answer = if FULL_COPY_TABLES.contains(&table) {

@@ -1,7 +1,8 @@
 //! The operator's order to free *unclaimed* data: data that no row names.
 //!
-//! **Invariant:** unclaimed data is freed only with a `Consent`, which only the operator's launch of a repair gives. A missing row
-//! proves nothing, because a disk in a drawer may have the row. Without a consent, the repair only counts.
+//! **Invariant:** unclaimed data is freed only with a `Consent`, which only the operator's launch
+//! of a repair gives. A missing row proves nothing, because a disk in a drawer may have the row.
+//! Without a consent, the repair only counts.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,8 @@ pub(crate) const ABSENT_NODES: &str = "it frees unclaimed data only while all st
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freeing {
     Never,
-    /// Only in a cluster in which no node was ever declared lost, and in which no node reports a loss.
+    /// Only in a cluster in which no node was ever declared lost, and in which no node reports a
+    /// loss.
     UnlessNodesWereLost,
     /// The operator expects none of the lost nodes back.
     Confirmed,
@@ -42,7 +44,8 @@ pub(super) struct Consent {
     /// The last layout version that has gone on without lost or forgotten nodes; 0 if none has.
     #[serde(rename = "v")]
     loss_version: u64,
-    /// A node that is forgotten later need not raise `loss_version`, if another left at that version.
+    /// A node that is forgotten later need not raise `loss_version`, if another left at that
+    /// version.
     #[serde(rename = "f", default, skip_serializing_if = "BTreeSet::is_empty")]
     forgotten_holders: BTreeSet<NodeId>,
 }
@@ -71,7 +74,8 @@ pub struct SearchRow {
     /// See [`Freeing::Confirmed`].
     #[serde(rename = "y")]
     is_confirmed: bool,
-    /// The last step had to wait. The next run looks for the obstacle first, which is cheaper than the search.
+    /// The last step had to wait. The next run looks for the obstacle first, which is cheaper than
+    /// the search.
     #[serde(rename = "w")]
     is_waiting: bool,
     /// A count has ended early, because a node did not answer or a row was unreadable.
@@ -121,8 +125,9 @@ pub(super) fn search_row(repair: Repair) -> MetaRow<SearchRow> {
     MetaRows::new(MetaPrefix::Unclaimed).named(repair.name())
 }
 
-/// Launches a repair that [searches unclaimed data](Repair::searches_unclaimed_data). An explicit decision replaces that of a
-/// running repair, which begins again. Otherwise, returns false if the repair is running.
+/// Launches a repair that [searches unclaimed data](Repair::searches_unclaimed_data). An explicit
+/// decision replaces that of a running repair, which begins again. Otherwise, returns false if the
+/// repair is running.
 pub async fn launch_search(cx: &Cx, repair: Repair, freeing: Freeing) -> Result<bool, PeerError> {
     let present = Consent::read_present(cx).await;
     let consent = match freeing {
@@ -234,8 +239,8 @@ impl RepairRun<'_> {
         }
     }
 
-    /// A consent covers no later loss. For example, the operator declares the node lost that the repair has been waiting for,
-    /// or restores a snapshot from the middle of a repair.
+    /// A consent covers no later loss. For example, the operator declares the node lost that the
+    /// repair has been waiting for, or restores a snapshot from the middle of a repair.
     async fn end_consent_after_loss(&mut self, repair: Repair) -> Result<(), PeerError> {
         let Some(consent) = &self.search.consent else { return Ok(()) };
         let own_loss = meta::LOSS.read_sound(self.cx).await?.and_then(|loss| loss.at);
@@ -251,7 +256,8 @@ impl RepairRun<'_> {
         Ok(())
     }
 
-    /// Without an agreed time, no data would count as old, and the search would end without checking any.
+    /// Without an agreed time, no data would count as old, and the search would end without
+    /// checking any.
     pub(super) fn require_agreed_time(&self) -> Result<(), StepError> {
         match self.cx.view().agreed_time(self.cx.now()) {
             Some(_) => Ok(()),

@@ -1,4 +1,5 @@
-//! Deletes the rows that moved keys have left in an old shard. Their tombstones drop the data as usual.
+//! Deletes the rows that moved keys have left in an old shard. Their tombstones drop the data as
+//! usual.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +19,8 @@ use mews_store::{
 use super::{BucketMove, KeySlice, source::ShardReader};
 use crate::rows::commit_quorum;
 
-/// A round deletes what it finds, and the next one finds nothing. More are needed only if a job has made a version
-/// current meanwhile.
+/// A round deletes what it finds, and the next one finds nothing. More are needed only if a job has
+/// made a version current meanwhile.
 const ROUNDS_MAX: usize = 4;
 
 impl BucketMove<'_> {
@@ -93,7 +94,8 @@ impl BucketMove<'_> {
 
     /// A tombstone that replaces this row, even if it is locked: its copy has the lock.
     fn build_tombstone(&self, row: &ObjectRow) -> ObjectRow {
-        // An undo takes a tombstone from before the move for a client's, so a slow clock must not date this one earlier.
+        // An undo takes a tombstone from before the move for a client's, so a slow clock must not
+        // date this one earlier.
         let id = self.cx.new_version_after(row.changed_at().max(self.reshard.since));
         let lock = row.lock.map(|_| Lock { ballot: Some(id), ..Lock::default() });
         ObjectRow { lock, ..ObjectRow::new(id, Content::Deleted) }

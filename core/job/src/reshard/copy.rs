@@ -1,7 +1,8 @@
 //! Copies the uploads, versions and objects of an old shard to the new ones.
 //!
-//! Rows keep their IDs, places and locks. Only their block lists get new IDs, with references of their own. Each upload
-//! and each object is one batch, because jobs drop parts and manifests that they find alone.
+//! Rows keep their IDs, places and locks. Only their block lists get new IDs, with references of
+//! their own. Each upload and each object is one batch, because jobs drop parts and manifests that
+//! they find alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -155,8 +156,9 @@ impl ShardCopier {
 
     /// Versions come before the object rows, whose hooks and jobs rely on them.
     ///
-    /// But an object row with the newest version comes first. If that is unacknowledged, a concurrent run with another quorum
-    /// may finish the slice, and the version must not stay beside that run's older object row.
+    /// But an object row with the newest version comes first. If that is unacknowledged, a
+    /// concurrent run with another quorum may finish the slice, and the version must not stay
+    /// beside that run's older object row.
     async fn copy_objects(
         &mut self,
         mover: &BucketMove<'_>,
@@ -244,8 +246,8 @@ impl ShardCopier {
         Ok(copy)
     }
 
-    /// Adds the manifest of an object. If its upload still has a row, clients may repeat the completion, so the copy has
-    /// one too.
+    /// Adds the manifest of an object. If its upload still has a row, clients may repeat the
+    /// completion, so the copy has one too.
     async fn add_manifest(
         &self,
         mover: &BucketMove<'_>,
@@ -302,8 +304,8 @@ impl ShardCopier {
         Ok(())
     }
 
-    /// Copies the block list with this ID and size, unless that is done. The files need no check: as long as the old row
-    /// is current, its references keep them.
+    /// Copies the block list with this ID and size, unless that is done. The files need no check:
+    /// as long as the old row is current, its references keep them.
     async fn copy_block_list(
         &self,
         mover: &BucketMove<'_>,
@@ -363,9 +365,11 @@ impl ShardCopier {
             return Ok(());
         }
         let BucketMove { cx, id, .. } = *mover;
-        // A batch must not arrive after a client has deleted its key, and that tombstone is collected.
+        // A batch must not arrive after a client has deleted its key, and that tombstone is
+        // collected.
         let deadline = cx.own_time().after(cx.view().config.tombstone_delay / 2);
-        // If another node has finished the slice, this one may have read the tombstones of its cleanup.
+        // If another node has finished the slice, this one may have read the tombstones of its
+        // cleanup.
         let row = index::read_row_at_shard(cx, (id, &mover.current_row()), self.shard).await?;
         let copied = row.reshard.map_or_default(|reshard| reshard.copied);
         copies.retain(|copy| !copied.covers(copy.target.key()));
@@ -432,8 +436,8 @@ impl RowCopy {
         list.data
     }
 
-    /// Fails because a row of this table is missing, unless that has kept a slice frozen for long. Then the copy is as
-    /// unreadable as the original, and clients can delete it.
+    /// Fails because a row of this table is missing, unless that has kept a slice frozen for long.
+    /// Then the copy is as unreadable as the original, and clients can delete it.
     fn report_incomplete(&self, mover: &BucketMove<'_>, table: Table) -> Result<(), PeerError> {
         let bucket = self.target.bucket;
         let key = String::from_utf8_lossy(self.target.key());
@@ -467,7 +471,8 @@ impl RowCopy {
         let batch = Batch { guards: guards.clone(), ..Batch::new(cx.now().wall, self.ops) };
         let ring = &cx.view().ring;
         let outcome = if ring.holders(position).iter().any(|node| ring.find_site(*node).may_lag) {
-            // A replica refuses a copy that arrives after the end of its slice. Its site would lack an old object then.
+            // A replica refuses a copy that arrives after the end of its slice. Its site would lack
+            // an old object then.
             quorum::write_and_wait_for_all(cx, position, batch).await?
         } else {
             quorum::write(cx, position, batch).await?

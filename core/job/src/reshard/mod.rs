@@ -1,11 +1,12 @@
 //! Moves the index of a large bucket to more shards once the cluster has outgrown its old ones.
 //!
-//! Keys move in slices, in their order. A slice is *frozen*, *copied* and *moved*: each step is a bound in the bucket's
-//! row ([`Reshard`]). Bounds only grow and copies merge like any rows, so a run may stop anywhere, and two nodes may
-//! run at once. `s3::resharding` has the checks that requests make during a move.
+//! Keys move in slices, in their order. A slice is *frozen*, *copied* and *moved*: each step is a
+//! bound in the bucket's row ([`Reshard`]). Bounds only grow and copies merge like any rows, so a
+//! run may stop anywhere, and two nodes may run at once. `s3::resharding` has the checks that
+//! requests make during a move.
 //!
-//! Copies have data IDs of their own. So the old rows are deleted like any others, and no proof for the deletion of data
-//! has to know of a move.
+//! Copies have data IDs of their own. So the old rows are deleted like any others, and no proof for
+//! the deletion of data has to know of a move.
 
 mod clean;
 mod copy;
@@ -54,13 +55,16 @@ const CONCURRENT_SHARDS: usize = 16;
 /// Nodes that take over a frozen slice, one after the other, if the first node does not finish it.
 const DEPUTIES: usize = 2;
 
-/// Old rows stay for this many times as long as replaced data, because downloads in progress still read their lists.
+/// Old rows stay for this many times as long as replaced data, because downloads in progress still
+/// read their lists.
 const OLD_ROW_DELAY_FACTOR: u32 = 6;
 
-/// If the preparation of a slice takes longer, it is repeated once, for the objects that clients have added meanwhile.
+/// If the preparation of a slice takes longer, it is repeated once, for the objects that clients
+/// have added meanwhile.
 const PREPARE_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// A move is stalled once it has frozen no slice for this long. By then, anti-entropy has repaired what it can.
+/// A move is stalled once it has frozen no slice for this long. By then, anti-entropy has repaired
+/// what it can.
 const STALL_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// Continues the unfinished moves, or begins one.
@@ -93,17 +97,20 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     failure.map_or(Ok(if slice.is_over(cx) { JobOutcome::Paused } else { JobOutcome::Done }), Err)
 }
 
-/// Whether all nodes are up, and no layout change is in progress. Otherwise, frozen keys might stay so for long.
+/// Whether all nodes are up, and no layout change is in progress. Otherwise, frozen keys might stay
+/// so for long.
 fn is_cluster_stable(view: &View) -> bool {
     view.ring.oldest() == view.ring.version()
         && view.ring.members().iter().all(|node| view.is_up(*node))
 }
 
-/// Begins the move of a bucket that has many objects on this node, if the cluster has outgrown its shards.
+/// Begins the move of a bucket that has many objects on this node, if the cluster has outgrown its
+/// shards.
 async fn begin_move(cx: &Cx, config: &Resharding) -> Result<(), PeerError> {
     let view = cx.view();
     let may_move = |row: &BucketRow| {
-        // With a quota, each upload asks all holders of the bucket, and old rows would count towards it.
+        // With a quota, each upload asks all holders of the bucket, and old rows would count
+        // towards it.
         let is_free =
             !row.deleted && row.reshard.is_none() && row.quotas.value == Quotas::default();
         is_free && index::is_outgrown(view, row.shards)
@@ -137,8 +144,8 @@ async fn begin_move(cx: &Cx, config: &Resharding) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// The first number from which `new` shards have other positions than the `old` ones. Payloads and manifests keep their
-/// IDs, so at the same position they would be deleted with the old rows.
+/// The first number from which `new` shards have other positions than the `old` ones. Payloads and
+/// manifests keep their IDs, so at the same position they would be deleted with the old rows.
 fn find_first_shard(bucket: BucketId, old: u16, new: u16) -> Option<u16> {
     let position = |shard| Position::of_shard(bucket, shard);
     let taken: BTreeSet<Position> = (0..old).map(position).collect();
@@ -147,8 +154,8 @@ fn find_first_shard(bucket: BucketId, old: u16, new: u16) -> Option<u16> {
     firsts.find(|first| (*first..first + new).all(|shard| !taken.contains(&position(shard))))
 }
 
-/// Checks that every node answers, has room for rows, and runs a release that knows of moves. Changes nothing, because
-/// the batch is always too late.
+/// Checks that every node answers, has room for rows, and runs a release that knows of moves.
+/// Changes nothing, because the batch is always too late.
 async fn probe_nodes(cx: &Cx, bucket: BucketId) -> Result<(), PeerError> {
     let stores = IntentRow::writing(cx.view().boot, cx.view().node, None);
     let batch =
@@ -217,8 +224,8 @@ impl BucketMove<'_> {
         !self.cx.view().is_pending(since.after(wait), self.cx.now(), wait)
     }
 
-    /// The place of this node among the storage nodes that are up, in an order of the bucket's own. `None` if it is
-    /// neither the first nor a deputy.
+    /// The place of this node among the storage nodes that are up, in an order of the bucket's own.
+    /// `None` if it is neither the first nor a deputy.
     fn rank(&self) -> Option<usize> {
         let nodes =
             order_for_turn(self.cx.view().ring.full_copy().nodes.to_vec(), self.id.0[0].into());
@@ -226,7 +233,8 @@ impl BucketMove<'_> {
         up.take(1 + DEPUTIES).position(|node| node == self.cx.view().node)
     }
 
-    /// Merges a majority's row of the bucket. Later steps write it to all shards, including its seals and rules.
+    /// Merges a majority's row of the bucket. Later steps write it to all shards, including its
+    /// seals and rules.
     async fn refresh_from_majority(&mut self) -> Result<(), PeerError> {
         let row: Option<BucketRow> = quorum::get_confirmed_row(self.cx, &self.id.0).await?;
         if let Some(row) = row {
@@ -254,8 +262,8 @@ impl BucketMove<'_> {
         (0..self.row.shards).map(ShardCopier::new).collect()
     }
 
-    /// Moves the next slice. Its block lists are copied before it is frozen, because that may take long. This also finds
-    /// damaged objects while clients can still delete them.
+    /// Moves the next slice. Its block lists are copied before it is frozen, because that may take
+    /// long. This also finds damaged objects while clients can still delete them.
     async fn move_next_slice(&mut self) -> Result<(), PeerError> {
         let Self { cx, id, .. } = *self;
         self.refresh_from_majority().await?;
@@ -287,8 +295,8 @@ impl BucketMove<'_> {
         self.transfer_slice(end, copiers).await
     }
 
-    /// Freezes the keys up to `end`, copies them, and sends requests to the copies. It repeats an earlier freeze, which
-    /// may have reached too few nodes.
+    /// Freezes the keys up to `end`, copies them, and sends requests to the copies. It repeats an
+    /// earlier freeze, which may have reached too few nodes.
     async fn transfer_slice(
         &mut self,
         end: KeyBound,
@@ -339,8 +347,8 @@ impl BucketMove<'_> {
         }
     }
 
-    /// The end of the first slice of these keys, in which each old shard has at most a page of each kind of rows. The rows
-    /// of one key are never divided.
+    /// The end of the first slice of these keys, in which each old shard has at most a page of each
+    /// kind of rows. The rows of one key are never divided.
     async fn slice_end(&self, keys: KeySlice<'_>) -> Result<KeyBound, PeerError> {
         let mut ends = Vec::new();
         for shard in 0..self.row.shards {
@@ -419,7 +427,8 @@ fn s3_key(table: Table, row_key: &[u8]) -> Result<Vec<u8>, PeerError> {
     Ok(located.1)
 }
 
-/// Lifts a seal that has refused a write. Returns the error with which the run ends; the next one writes again.
+/// Lifts a seal that has refused a write. Returns the error with which the run ends; the next one
+/// writes again.
 async fn lift_seal(mover: &BucketMove<'_>, position: Position) -> PeerError {
     match seal::lift_seal(mover.cx, mover.id, &[position]).await {
         Ok(()) | Err(LiftError::Deleted { .. }) => PeerError::Busy,

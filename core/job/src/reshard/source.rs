@@ -1,7 +1,8 @@
 //! Reads an old shard from a fixed set of its replicas.
 //!
-//! Rows of one key depend on each other: a replica makes a version of an object row that another one replaces, and has a
-//! manifest only with its object. Quorum reads may each ask other replicas, and so miss both rows.
+//! Rows of one key depend on each other: a replica makes a version of an object row that another
+//! one replaces, and has a manifest only with its object. Quorum reads may each ask other replicas,
+//! and so miss both rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,8 +49,9 @@ pub(super) struct ReplicaVersions {
 impl<'a> ShardReader<'a> {
     /// Reads the object rows from the first `need` replicas that have them undamaged.
     ///
-    /// Once the keys are frozen, current versions that some of these lack are written back first. Otherwise, a run that
-    /// fails could leave an unacknowledged version in the new shard, and the next one an older object row beside it.
+    /// Once the keys are frozen, current versions that some of these lack are written back first.
+    /// Otherwise, a run that fails could leave an unacknowledged version in the new shard, and the
+    /// next one an older object row beside it.
     pub async fn open(
         mover: &BucketMove<'a>,
         position: Position,
@@ -74,7 +76,8 @@ impl<'a> ShardReader<'a> {
         }
     }
 
-    /// The latest object rows with a version that not all replicas have, each with a replica that does.
+    /// The latest object rows with a version that not all replicas have, each with a replica that
+    /// does.
     fn list_disputed(&self) -> Result<Vec<DisputedRow>, PeerError> {
         let mut by_key: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (node, rows) in &self.replicas {
@@ -149,8 +152,8 @@ impl<'a> ShardReader<'a> {
         }
     }
 
-    /// Reads a page of version rows. [`PeerError::Busy`] if the keys are frozen, and these rows may be newer than the object
-    /// rows.
+    /// Reads a page of version rows. [`PeerError::Busy`] if the keys are frozen, and these rows may
+    /// be newer than the object rows.
     pub async fn read_versions(
         &self,
         range: ShardRange,
@@ -189,8 +192,8 @@ impl<'a> ShardReader<'a> {
         Ok([decode_range(&store, &versions.range)?, decode_range(&store, &self.range)?])
     }
 
-    /// The payloads of these versions, as far as a replica has them. Until the keys are frozen, a version that was replaced
-    /// meanwhile gets an empty one.
+    /// The payloads of these versions, as far as a replica has them. Until the keys are frozen, a
+    /// version that was replaced meanwhile gets an empty one.
     pub async fn read_payloads(
         &self,
         versions: &ReplicaVersions,

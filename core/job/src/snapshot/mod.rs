@@ -1,7 +1,8 @@
 //! Snapshots of the metadata: copies of the database, made while the node serves.
 //!
-//! A snapshot replaces a lost database, and undoes deletions. For the undo, a snapshot has a *hold*: the node keeps each
-//! block that the snapshot refers to. This file is the job `snapshot`, which decides when a snapshot is due.
+//! A snapshot replaces a lost database, and undoes deletions. For the undo, a snapshot has a
+//! *hold*: the node keeps each block that the snapshot refers to. This file is the job `snapshot`,
+//! which decides when a snapshot is due.
 //!
 //! | module | decides |
 //! |---|---|
@@ -50,9 +51,11 @@ pub use take::take;
 /// Each kind has its own directory, schedule and rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SnapshotKind {
-    /// The operator has asked for the snapshot, by a command or in the configuration. Its blocks never yield to a tight disk.
+    /// The operator has asked for the snapshot, by a command or in the configuration. Its blocks
+    /// never yield to a tight disk.
     Explicit,
-    /// The node makes the snapshot by default. Nobody has planned room for its blocks, so they yield to a tight disk.
+    /// The node makes the snapshot by default. Nobody has planned room for its blocks, so they
+    /// yield to a tight disk.
     Daily,
 }
 
@@ -65,7 +68,8 @@ impl SnapshotKind {
         self == Self::Daily
     }
 
-    /// The number of snapshots that the settings keep. Further daily snapshots stay while they hold blocks.
+    /// The number of snapshots that the settings keep. Further daily snapshots stay while they hold
+    /// blocks.
     fn count_kept(self, tuning: Tuning) -> usize {
         let kept = usize::try_from(tuning.snapshots_kept).unwrap_or(usize::MAX);
         match self {
@@ -82,7 +86,8 @@ impl SnapshotKind {
         }
         match self {
             Self::Explicit => view.config.snapshot_interval,
-            // Before its first layout, and while it fetches lost rows, a node has nothing worth restoring.
+            // Before its first layout, and while it fetches lost rows, a node has nothing worth
+            // restoring.
             Self::Daily if view.ring.version() == 0 || view.recovering => None,
             Self::Daily => Some(DAY),
         }
@@ -94,12 +99,14 @@ pub fn wants_daily_holds(tuning: Tuning) -> bool {
     SnapshotKind::Daily.count_kept(tuning) > 0 && !tuning.snapshot_hold.is_zero()
 }
 
-/// Whether the node makes daily snapshots now, and lets them hold their blocks. Only such a snapshot serves an undo.
+/// Whether the node makes daily snapshots now, and lets them hold their blocks. Only such a
+/// snapshot serves an undo.
 fn can_serve_request(view: &View) -> bool {
     SnapshotKind::Daily.find_interval(view).is_some() && wants_daily_holds(view.config.tuning)
 }
 
-/// Makes the snapshot that an undo has requested, removes surplus snapshots, and makes the snapshots that are due.
+/// Makes the snapshot that an undo has requested, removes surplus snapshots, and makes the
+/// snapshots that are due.
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut outcome = serve_request(cx).await?;
     let mut failures = Vec::new();
@@ -125,10 +132,11 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     }
 }
 
-/// Makes the snapshot that an undo has requested before it overwrites objects, if there is such a request.
+/// Makes the snapshot that an undo has requested before it overwrites objects, if there is such a
+/// request.
 ///
-/// A failed snapshot ends the request too, and the undo then refuses to overwrite. A request never makes room, because the
-/// undo is about to read the older snapshots and their blocks.
+/// A failed snapshot ends the request too, and the undo then refuses to overwrite. A request never
+/// makes room, because the undo is about to read the older snapshots and their blocks.
 async fn serve_request(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let Some(request) = meta::SNAPSHOT_REQUEST.read_encoded(cx).await? else {
         return Ok(JobOutcome::Done);
@@ -153,7 +161,8 @@ struct Schedule {
     interval: Duration,
     /// When the last complete snapshot was made or renewed.
     last_at: Option<Timestamp>,
-    /// The last snapshot should hold its blocks, but does not. For example, the hold was `0s` until now.
+    /// The last snapshot should hold its blocks, but does not. For example, the hold was `0s` until
+    /// now.
     lacks_hold: bool,
     now: Timestamp,
     /// The last known time, while this node's clock is far behind it.
@@ -175,8 +184,8 @@ fn choose_step(schedule: Schedule) -> Step {
         return Step::Take;
     }
     let is_too_early = |time: Timestamp| last_at.after(interval).is_pending(time, interval);
-    // Without the known time, each start in 1970 would replace two snapshots: one at once, and one after the correction
-    // of the clock.
+    // Without the known time, each start in 1970 would replace two snapshots: one at once, and one
+    // after the correction of the clock.
     if is_too_early(now) || known_time.is_some_and(is_too_early) {
         return Step::Wait;
     }
@@ -229,12 +238,13 @@ async fn is_hold_missing(cx: &Cx, snapshot: Option<OwnSnapshot>) -> Result<bool,
     Ok(!holds.iter().any(|hold| hold.at == snapshot.at))
 }
 
-/// Call after the scheduled daily snapshot has found no room. That can happen each day on a small disk, and is no problem
-/// while an older snapshot can give up its file.
+/// Call after the scheduled daily snapshot has found no room. That can happen each day on a small
+/// disk, and is no problem while an older snapshot can give up its file.
 async fn make_room_for_daily(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let Some(oldest) = rotation::find_oldest_removable(cx).await? else {
-        // Each report deletes some held blocks. Otherwise they could keep the next snapshot out for ever, and only the
-        // next snapshot ends their hold. On another disk than that of the snapshots, the deletion would free no room.
+        // Each report deletes some held blocks. Otherwise they could keep the next snapshot out for
+        // ever, and only the next snapshot ends their hold. On another disk than that of the
+        // snapshots, the deletion would free no room.
         if !cx.view().config.has_snapshots_dir {
             cx.ask(control::ReportRefusedSnapshot).await;
         }
@@ -242,7 +252,8 @@ async fn make_room_for_daily(cx: &Cx) -> Result<JobOutcome, PeerError> {
     };
     let shortage = cx.ask(control::MeasureShortage).await;
     if shortage.refusing_for.is_some() || shortage.is_undo_running {
-        // A disk that refuses writes first loses held blocks, and an undo may be reading the file. A later run tries again.
+        // A disk that refuses writes first loses held blocks, and an undo may be reading the file.
+        // A later run tries again.
         return Ok(JobOutcome::Done);
     }
     if has_cheaper_room(cx, oldest.at, shortage.step).await? {
@@ -253,7 +264,8 @@ async fn make_room_for_daily(cx: &Cx) -> Result<JobOutcome, PeerError> {
     Ok(JobOutcome::Paused)
 }
 
-/// Whether extended holds or the trash should yield `step` bytes before the daily snapshot named `at` gives up its file.
+/// Whether extended holds or the trash should yield `step` bytes before the daily snapshot named
+/// `at` gives up its file.
 async fn has_cheaper_room(cx: &Cx, at: Timestamp, step: u64) -> Result<bool, PeerError> {
     let holds = hold::list_daily_holds(cx).await?;
     let extended = &holds[..expiry::count_extended(cx, &holds).await?];
@@ -262,7 +274,8 @@ async fn has_cheaper_room(cx: &Cx, at: Timestamp, step: u64) -> Result<bool, Pee
     }
     let trashed = trashed::TrashLedger::load(cx).await?.count_bytes();
     let bytes = extended.iter().map(|hold| hold.daily().bytes).fold(trashed, u64::saturating_add);
-    // With fewer bytes, other held blocks would yield too, and steady deletions could delay the snapshot for ever.
+    // With fewer bytes, other held blocks would yield too, and steady deletions could delay the
+    // snapshot for ever.
     Ok(bytes > step)
 }
 

@@ -1,7 +1,8 @@
-//! Which snapshots an undo may read, and the request for a snapshot before an undo overwrites objects.
+//! Which snapshots an undo may read, and the request for a snapshot before an undo overwrites
+//! objects.
 //!
-//! An undo reads only snapshots whose hold lasts. The blocks of any other may be gone, and its objects were deleted longer
-//! ago than the operator wants to keep them.
+//! An undo reads only snapshots whose hold lasts. The blocks of any other may be gone, and its
+//! objects were deleted longer ago than the operator wants to keep them.
 
 use mews_base::{sort, time::Timestamp};
 use mews_cluster::{
@@ -30,17 +31,20 @@ pub struct OfferedSnapshot {
     pub id: SnapshotId,
     /// Its first epoch. Later snapshots have greater numbers, whatever the clock says.
     pub number: u64,
-    /// When the database was last in this state. A day without a change renews a snapshot, but not its name.
+    /// When the database was last in this state. A day without a change renews a snapshot, but not
+    /// its name.
     pub dated: Timestamp,
     /// 0 during a layout change, and for an explicit snapshot.
     pub layout_version: u64,
     pub has_all_partitions: bool,
 }
 
-/// The snapshots for an undo, oldest first, and whether a [`request`] is open. Also pauses the yield of held blocks.
+/// The snapshots for an undo, oldest first, and whether a [`request`] is open. Also pauses the
+/// yield of held blocks.
 pub async fn list_offered(cx: &Cx) -> Result<(Vec<OfferedSnapshot>, bool), PeerError> {
     cx.ask(control::ReportUndo).await;
-    // Before the snapshots: once the request is gone, its snapshot is in the list, unless it has failed.
+    // Before the snapshots: once the request is gone, its snapshot is in the list, unless it has
+    // failed.
     let is_requested = meta::SNAPSHOT_REQUEST.exists(cx).await?;
     Ok((list_lasting(cx).await?, is_requested))
 }
@@ -66,8 +70,8 @@ pub(crate) async fn list_lasting(cx: &Cx) -> Result<Vec<OfferedSnapshot>, PeerEr
     Ok(offered)
 }
 
-/// The time up to which an undo may miss deletions, because a daily snapshot is unreadable, or was removed for room. The
-/// trash has skipped the rows of that snapshot.
+/// The time up to which an undo may miss deletions, because a daily snapshot is unreadable, or was
+/// removed for room. The trash has skipped the rows of that snapshot.
 pub async fn read_removed_until(cx: &Cx) -> Result<Option<Timestamp>, PeerError> {
     let holds = hold::list_daily_holds(cx).await?;
     let unreadable = list_unreadable(cx).await;
@@ -76,8 +80,8 @@ pub async fn read_removed_until(cx: &Cx) -> Result<Option<Timestamp>, PeerError>
     Ok(until.min(Some(now)))
 }
 
-/// The beginning of the newest complete daily snapshot with a hold. `None` if that snapshot is unreadable, or may lack
-/// a present partition.
+/// The beginning of the newest complete daily snapshot with a hold. `None` if that snapshot is
+/// unreadable, or may lack a present partition.
 pub(crate) async fn find_newest_daily(cx: &Cx) -> Result<Option<Timestamp>, PeerError> {
     let (own, _) = own::load_own(cx).await?;
     let Some(newest) = own.iter().rfind(|own| own.is_daily && own.is_complete) else {
@@ -98,7 +102,8 @@ pub(crate) async fn find_newest_daily(cx: &Cx) -> Result<Option<Timestamp>, Peer
     Ok(Some(newest.at.min(hold.since)))
 }
 
-/// The row of a daily hold is removed at its end. That of an explicit one stays as long as its snapshot.
+/// The row of a daily hold is removed at its end. That of an explicit one stays as long as its
+/// snapshot.
 fn is_lasting(cx: &Cx, hold: &StoredHold) -> bool {
     let view = cx.view();
     let duration = view.config.tuning.firm_hold();
@@ -109,8 +114,9 @@ fn is_lasting(cx: &Cx, hold: &StoredHold) -> bool {
         || !has_firm_hold_ended(&hold.row, duration, view.agreed_time(cx.now()))
 }
 
-/// Asks the job `snapshot` for a daily snapshot now. That gets a greater [number](OfferedSnapshot::number) than the answer.
-/// `None`, and no request, if this node makes no daily snapshots now, or they hold nothing.
+/// Asks the job `snapshot` for a daily snapshot now. That gets a greater
+/// [number](OfferedSnapshot::number) than the answer. `None`, and no request, if this node makes no
+/// daily snapshots now, or they hold nothing.
 pub async fn request(cx: &Cx) -> Result<Option<u64>, PeerError> {
     if !can_serve_request(cx.view()) {
         return Ok(None);

@@ -1,7 +1,8 @@
 //! The list of the snapshots that this database has made.
 //!
-//! **Invariant:** a database removes only the snapshots in this list, in the order of the list. Any other snapshot may be
-//! the last copy of a lost database, and the time in a name may be from a wrong clock.
+//! **Invariant:** a database removes only the snapshots in this list, in the order of the list. Any
+//! other snapshot may be the last copy of a lost database, and the time in a name may be from a
+//! wrong clock.
 
 use mews_cluster::{
     effect::{PeerError, SnapshotId},
@@ -41,7 +42,8 @@ pub(crate) async fn list_own(cx: &Cx, kind: SnapshotKind) -> Result<Vec<OwnSnaps
     Ok(own)
 }
 
-/// Changes the list. The job and the calls of operators may do so at the same time, so `change` may run more than once.
+/// Changes the list. The job and the calls of operators may do so at the same time, so `change` may
+/// run more than once.
 pub(super) async fn edit_own(
     cx: &Cx,
     change: impl Fn(&mut Vec<OwnSnapshot>),
@@ -58,7 +60,8 @@ pub(super) async fn edit_own(
 
 /// Removes a snapshot without a file from the list, and ends the hold of an explicit snapshot.
 ///
-/// The hold of a daily snapshot stays until it expires, because an undo may find the same objects in another node's snapshot.
+/// The hold of a daily snapshot stays until it expires, because an undo may find the same objects
+/// in another node's snapshot.
 pub(super) async fn forget_snapshot(cx: &Cx, id: SnapshotId) -> Result<(), PeerError> {
     edit_own(cx, |own| own.retain(|own| to_id(own) != id)).await?;
     if id.is_daily { Ok(()) } else { hold::release_explicit(cx, id.at).await }

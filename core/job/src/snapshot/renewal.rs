@@ -1,10 +1,12 @@
-//! Decides whether the newest daily snapshot can stand for today. Such a *renewal* saves a copy of the database on each day
-//! without a changed replicated row.
+//! Decides whether the newest daily snapshot can stand for today. Such a *renewal* saves a copy of
+//! the database on each day without a changed replicated row.
 //!
-//! **Invariant:** a renewed snapshot is equivalent to a new one. It has the same replicated rows and layout, its file is
-//! sound, and its hold begins again. The database's rows are verified too, as a copy would. Any doubt makes a new snapshot.
+//! **Invariant:** a renewed snapshot is equivalent to a new one. It has the same replicated rows
+//! and layout, its file is sound, and its hold begins again. The database's rows are verified too,
+//! as a copy would. Any doubt makes a new snapshot.
 //!
-//! A changed report of a backup is no change, because each run of `mews backup` replaces its report, even if it copies nothing.
+//! A changed report of a backup is no change, because each run of `mews backup` replaces its
+//! report, even if it copies nothing.
 
 use std::time::Duration;
 
@@ -26,7 +28,8 @@ use mews_store::{
 use super::own::{edit_own, to_id};
 use crate::gc::blocks::hold;
 
-/// After a longer gap, the snapshot's name may be from a clock that was behind. Exports choose by that name.
+/// After a longer gap, the snapshot's name may be from a clock that was behind. Exports choose by
+/// that name.
 const GAP_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// How long the host rests during a copy or a verification, in multiples of the time that it works.
@@ -38,7 +41,8 @@ pub(super) fn choose_rest(cx: &Cx) -> u32 {
     }
 }
 
-/// The present state of the database. `None` during a layout change, and if the fingerprints cannot be read.
+/// The present state of the database. `None` during a layout change, and if the fingerprints cannot
+/// be read.
 pub(super) async fn read_state(cx: &Cx, now: Timestamp) -> Option<CopiedState> {
     let layout_version = hold::create_daily_hold(cx.view()).layout_version;
     if layout_version == 0 {
@@ -47,7 +51,8 @@ pub(super) async fn read_state(cx: &Cx, now: Timestamp) -> Option<CopiedState> {
     let tables = SHARDED_TABLES.into_iter().chain(FULL_COPY_TABLES);
     let ranges = tables.map(|table| (table, Position(0), Position(u16::MAX))).collect();
     let all = sum_fingerprints(cx, CompareQuery::Positions(ranges)).await?;
-    // If a report changes between the two reads, the state equals no other state, and the next day makes a snapshot.
+    // If a report changes between the two reads, the state equals no other state, and the next day
+    // makes a snapshot.
     let (from, until) = key::prefix_range(backup::REPORTS.key(""));
     let ranges = vec![(from.into(), until.map(RowKey::from))];
     let reports = CompareQuery::Ranges { table: Table::Setting, ranges, rows: None };
@@ -62,7 +67,8 @@ async fn sum_fingerprints(cx: &Cx, question: CompareQuery) -> Option<Fingerprint
     Some(each.into_iter().fold(Fingerprint::default(), Fingerprint::plus))
 }
 
-/// Renews the newest of these daily snapshots, which are oldest first. Returns false if a new snapshot is needed instead.
+/// Renews the newest of these daily snapshots, which are oldest first. Returns false if a new
+/// snapshot is needed instead.
 pub(super) async fn renew_if_unchanged(cx: &Cx, own: &[OwnSnapshot]) -> Result<bool, PeerError> {
     let now = cx.own_time().date();
     let Some(last) = own.last() else { return Ok(false) };
@@ -92,10 +98,12 @@ pub(super) async fn renew_if_unchanged(cx: &Cx, own: &[OwnSnapshot]) -> Result<b
     Ok(true)
 }
 
-/// Whether the hold of the daily snapshot named `at` differs from the hold that a new snapshot would get.
+/// Whether the hold of the daily snapshot named `at` differs from the hold that a new snapshot
+/// would get.
 ///
-/// A hold differs once it keeps deleted blocks, or has given some up. Only a later snapshot ends such a hold, so a renewal
-/// would keep its blocks for ever. With a hold of `0s`, no snapshot has a hold, so nothing differs.
+/// A hold differs once it keeps deleted blocks, or has given some up. Only a later snapshot ends
+/// such a hold, so a renewal would keep its blocks for ever. With a hold of `0s`, no snapshot has a
+/// hold, so nothing differs.
 async fn needs_new_hold(cx: &Cx, at: Timestamp) -> Result<bool, PeerError> {
     if cx.view().config.tuning.snapshot_hold.is_zero() {
         return Ok(false);

@@ -1,7 +1,8 @@
-//! Decides which snapshot files are removed: those beyond the configured number, and daily ones whose room a disk needs.
+//! Decides which snapshot files are removed: those beyond the configured number, and daily ones
+//! whose room a disk needs.
 //!
-//! A snapshot may be the last copy of some rows. So the newest daily snapshot stays even on a full disk, and so do the
-//! snapshots from before a salvage, and the oldest one from before damage.
+//! A snapshot may be the last copy of some rows. So the newest daily snapshot stays even on a full
+//! disk, and so do the snapshots from before a salvage, and the oldest one from before damage.
 
 use mews_base::{date, time::Timestamp};
 use mews_cluster::{
@@ -22,8 +23,8 @@ use crate::{
     gc::blocks::{entries, hold},
 };
 
-/// The daily snapshots that stay for damage: those that a node has by default when it finds the damage, and two of undos. The
-/// bound keeps lasting damage from filling the disk.
+/// The daily snapshots that stay for damage: those that a node has by default when it finds the
+/// damage, and two of undos. The bound keeps lasting damage from filling the disk.
 const DAILY_SPARED_FOR_DAMAGE: usize = 7;
 
 /// The reasons to keep snapshots of one kind.
@@ -59,7 +60,8 @@ impl Retention {
     }
 }
 
-/// The snapshots that need not stay, oldest first. `own` has the snapshots of the retention's kind, oldest first.
+/// The snapshots that need not stay, oldest first. `own` has the snapshots of the retention's kind,
+/// oldest first.
 fn select_surplus(own: &[OwnSnapshot], retention: &Retention) -> Vec<SnapshotId> {
     let mut surplus: Vec<SnapshotId> = own.iter().map(to_id).collect();
     if retention.kept == 0 {
@@ -74,7 +76,8 @@ fn select_surplus(own: &[OwnSnapshot], retention: &Retention) -> Vec<SnapshotId>
         }
     }
     surplus.retain(|id| !retention.before_salvage.contains(&id.at));
-    // The later snapshots have copied the damage, and the oldest one may be older than a damaged row.
+    // The later snapshots have copied the damage, and the oldest one may be older than a damaged
+    // row.
     surplus.into_iter().skip(retention.spared_for_damage).collect()
 }
 
@@ -115,8 +118,8 @@ pub(super) async fn remove_surplus(
     Ok(surplus)
 }
 
-/// Removes the daily snapshots whose holds have ended. Also removes the oldest one with a hold, if nothing else can end a
-/// refusal of writes.
+/// Removes the daily snapshots whose holds have ended. Also removes the oldest one with a hold, if
+/// nothing else can end a refusal of writes.
 pub(super) async fn remove_daily_surplus(cx: &Cx) -> Result<(), PeerError> {
     let tuning = cx.view().config.tuning;
     if SnapshotKind::Daily.count_kept(tuning) == 0 {
@@ -124,7 +127,8 @@ pub(super) async fn remove_daily_surplus(cx: &Cx) -> Result<(), PeerError> {
         return Ok(());
     }
     remove_surplus(cx, tuning, SnapshotKind::Daily).await?;
-    // A deleted object frees its blocks after two delays. Another program may also give the room back in that time.
+    // A deleted object frees its blocks after two delays. Another program may also give the room
+    // back in that time.
     let refusal_max = cx.view().config.block_delay.saturating_mul(2);
     let refusing_for = cx.ask(control::MeasureShortage).await.refusing_for;
     if refusing_for.is_some_and(|time| time >= refusal_max)
@@ -145,7 +149,8 @@ pub(super) async fn find_oldest_removable(cx: &Cx) -> Result<Option<SnapshotId>,
     Ok(find_surplus_files(cx, own, &retention).await?.first().copied())
 }
 
-/// Removes the file of a daily snapshot early. Its hold stays, and records that an undo now begins with the next snapshot.
+/// Removes the file of a daily snapshot early. Its hold stays, and records that an undo now begins
+/// with the next snapshot.
 pub(super) async fn remove_for_room(cx: &Cx, id: SnapshotId) -> Result<(), PeerError> {
     let own = list_own(cx, SnapshotKind::Daily).await?;
     let next_at = find_next_complete(&own, id);
@@ -164,8 +169,8 @@ fn find_next_complete(own: &[OwnSnapshot], id: SnapshotId) -> Option<Timestamp> 
     own[index + 1..].iter().find(|later| later.is_complete).map(|next| next.at)
 }
 
-/// Applies changed settings at once: removes snapshots, and releases blocks. The task's view still has the old settings.
-/// Returns the removed snapshots.
+/// Applies changed settings at once: removes snapshots, and releases blocks. The task's view still
+/// has the old settings. Returns the removed snapshots.
 pub async fn apply_settings(cx: &Cx, tuning: Tuning) -> Result<Vec<SnapshotId>, PeerError> {
     let before = cx.view().config.tuning;
     let mut removed = Vec::new();

@@ -23,11 +23,12 @@ use crate::{
     gc::blocks::hold::{self, Reach},
 };
 
-/// Bounds the list of snapshots if a script moves each one out of a directory whose listing proves nothing.
+/// Bounds the list of snapshots if a script moves each one out of a directory whose listing proves
+/// nothing.
 const MISSING_SNAPSHOTS_MAX: usize = 1000;
 
-/// Makes a snapshot, and removes the oldest snapshots of its kind beyond the limit. Fails with [`PeerError::Busy`] while
-/// another snapshot of its kind is being made.
+/// Makes a snapshot, and removes the oldest snapshots of its kind beyond the limit. Fails with
+/// [`PeerError::Busy`] while another snapshot of its kind is being made.
 pub async fn take(cx: &Cx, is_daily: bool) -> Result<SnapshotId, PeerError> {
     take_and_rotate(cx, SnapshotKind::from_daily_flag(is_daily)).await
 }
@@ -38,10 +39,12 @@ pub(super) async fn take_and_rotate(cx: &Cx, kind: SnapshotKind) -> Result<Snaps
     Ok(id)
 }
 
-/// Makes the snapshot of the objects that an undo is about to overwrite, and removes no other snapshot.
+/// Makes the snapshot of the objects that an undo is about to overwrite, and removes no other
+/// snapshot.
 ///
-/// The snapshot is a daily one, so the overwritten data yields to a tight disk. An explicit one would rotate out the
-/// operator's oldest snapshot, which may be the only one from before the accident.
+/// The snapshot is a daily one, so the overwritten data yields to a tight disk. An explicit one
+/// would rotate out the operator's oldest snapshot, which may be the only one from before the
+/// accident.
 pub(super) async fn take_for_undo(cx: &Cx) -> Result<SnapshotId, PeerError> {
     copy_database(cx, SnapshotKind::Daily, Reach::NextSnapshot).await
 }
@@ -56,7 +59,8 @@ async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<Snap
     }
     let begun = OwnSnapshot { at: id.at, is_daily, is_complete: false, state: None };
     edit_own(cx, |own| own.push(begun)).await?;
-    // The state is read before the copy, so that a change during the copy causes a snapshot on the next day.
+    // The state is read before the copy, so that a change during the copy causes a snapshot on the
+    // next day.
     let mut state = if is_daily { renewal::read_state(cx, id.at).await } else { None };
     hold::begin(cx, id).await?;
     let rest = renewal::choose_rest(cx);
@@ -72,7 +76,8 @@ async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<Snap
     };
     hold::finish(cx, id, reach).await?;
     if read_damage_count(cx).await != Ok(None) {
-        // A snapshot without a state is never renewed. So a copy of damaged rows does not outlast their repair.
+        // A snapshot without a state is never renewed. So a copy of damaged rows does not outlast
+        // their repair.
         state = None;
     }
     let complete = OwnSnapshot { is_complete: true, state, ..begun };
@@ -88,7 +93,8 @@ async fn copy_database(cx: &Cx, kind: SnapshotKind, reach: Reach) -> Result<Snap
     }
     let missing = earlier.into_iter().filter(|other| !listing.ids.contains(&to_id(other)));
     for (newer, other) in missing.rev().enumerate() {
-        // An operator has deleted the file or replaced its disk, or a crash has interrupted the copy.
+        // An operator has deleted the file or replaced its disk, or a crash has interrupted the
+        // copy.
         if listing.proves_absence(to_id(&other)) || newer >= MISSING_SNAPSHOTS_MAX {
             record_gap(cx, other).await?;
             forget_snapshot(cx, to_id(&other)).await?;

@@ -1,7 +1,8 @@
 //! Finds the daily snapshots that the node cannot read, as after the replacement of a disk.
 //!
-//! The trash skips the rows that the newest snapshot has. Without that file, no old object could come back. So the trash
-//! then keeps all rows, the status withdraws its promise, and a new snapshot is due at once.
+//! The trash skips the rows that the newest snapshot has. Without that file, no old object could
+//! come back. So the trash then keeps all rows, the status withdraws its promise, and a new
+//! snapshot is due at once.
 //!
 //! The findings stay in memory, because a missing disk may return with its snapshots.
 
@@ -32,7 +33,8 @@ pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// replacement. Otherwise each restart would write another copy to a disk that keeps nothing.
 const RECENT_LOSSES_MAX: usize = 3;
 
-/// The files are checked after a start, and when any of this changes. A regular check would wake sleeping disks.
+/// The files are checked after a start, and when any of this changes. A regular check would wake
+/// sleeping disks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Occasion {
     dir_changes: u64,
@@ -77,7 +79,8 @@ pub(crate) async fn list_unreadable(cx: &Cx) -> Vec<Timestamp> {
     missing.into_iter().chain(damaged).collect()
 }
 
-/// Whether the last check could not open this snapshot although all disks work, and a second read fails too.
+/// Whether the last check could not open this snapshot although all disks work, and a second read
+/// fails too.
 pub(super) async fn is_damaged(cx: &Cx, id: SnapshotId) -> bool {
     let check = recall_check(cx).await;
     let is_suspect =
@@ -86,8 +89,9 @@ pub(super) async fn is_damaged(cx: &Cx, id: SnapshotId) -> bool {
     is_suspect && fails_to_open(cx, id).await
 }
 
-/// Checks the files of the daily snapshots, if there is a new occasion. The job `watch` calls this, because the trash relies
-/// on the newest snapshot from the start, and the job `snapshot` begins only a minute later.
+/// Checks the files of the daily snapshots, if there is a new occasion. The job `watch` calls this,
+/// because the trash relies on the newest snapshot from the start, and the job `snapshot` begins
+/// only a minute later.
 pub(crate) async fn check_files(cx: &Cx) -> Result<(), PeerError> {
     let states = cx.ask(control::ListDiskStates).await;
     let occasion = Some(Occasion {
@@ -188,7 +192,8 @@ async fn count_recent_losses(cx: &Cx, unreadable: &[Timestamp]) -> Result<usize,
     Ok(lost.filter(|hold| !hold.is_for_undo()).count())
 }
 
-/// The time up to which an undo may miss deletions, because the snapshot of this hold is gone or unreadable.
+/// The time up to which an undo may miss deletions, because the snapshot of this hold is gone or
+/// unreadable.
 pub(super) fn find_gap_end(
     hold: &StoredHold,
     unreadable: &[Timestamp],

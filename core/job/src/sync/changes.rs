@@ -1,4 +1,5 @@
-//! Explains the difference at a position by the recent changes of both nodes, without hashing its other rows.
+//! Explains the difference at a position by the recent changes of both nodes, without hashing its
+//! other rows.
 
 use mews_base::id::NodeId;
 use mews_store::digest::{Changes, CompareQuery};
@@ -9,15 +10,17 @@ use super::{
     positions::FAST_RESPONSE,
 };
 
-/// Each attempt covers this many times the changes of the last one. So after a fast answer, the next does not time out.
+/// Each attempt covers this many times the changes of the last one. So after a fast answer, the
+/// next does not time out.
 const GROWTH: usize = 4;
 
 /// Changes of each node in the last attempt: an answer of 2 MiB with keys of 1 KiB.
 const CHANGES_MAX: usize = 1024;
 
 impl SyncRun<'_> {
-    /// Fetches the rows that this node lacks at a position, if the fingerprints prove that only recently changed rows
-    /// differ. Otherwise, returns false. `their_rows` and `our_rows` are the numbers of rows there.
+    /// Fetches the rows that this node lacks at a position, if the fingerprints prove that only
+    /// recently changed rows differ. Otherwise, returns false. `their_rows` and `our_rows` are the
+    /// numbers of rows there.
     pub(super) async fn pull_changes(
         &mut self,
         peer: NodeId,

@@ -29,13 +29,15 @@ use crate::{
     rows::commit_if,
 };
 
-/// A range of positions that differs is split into this many parts. A partition of 256 positions takes two rounds.
+/// A range of positions that differs is split into this many parts. A partition of 256 positions
+/// takes two rounds.
 const FAN_OUT: u32 = 16;
 
 /// Ranges per question: some 10 KiB each way.
 const RANGES_PER_READ: usize = 512;
 
-/// Ranges that fit into a page of hashes are pulled concurrently, because each takes two round trips.
+/// Ranges that fit into a page of hashes are pulled concurrently, because each takes two round
+/// trips.
 const CONCURRENT_RANGES: usize = 16;
 
 /// Pages of hashes in one answer about a long range: 2 MiB with keys of 1 KiB.
@@ -44,8 +46,8 @@ const HASH_PAGES_MAX: usize = 8;
 /// The size of a usual page of hashes, and the least size of a page of rows.
 const SMALL_PAGE_BYTES: usize = 32 << 10;
 
-/// The approximate size of a page of rows that is fetched and committed. Its commit occupies the writer for some ten
-/// milliseconds.
+/// The approximate size of a page of rows that is fetched and committed. Its commit occupies the
+/// writer for some ten milliseconds.
 pub(super) const PAGE_BYTES: usize = 1 << 20;
 
 pub(super) type PositionRange = (Table, Position, Position);
@@ -91,7 +93,8 @@ pub(super) fn append_range(ranges: &mut Vec<SmallRange>, range: SmallRange, page
     }
 }
 
-/// Takes the first ranges that stay within both limits together, and at least one. `rest` must not be empty.
+/// Takes the first ranges that stay within both limits together, and at least one. `rest` must not
+/// be empty.
 pub(super) fn take_group<'a, T>(
     rest: &mut &'a [T],
     ranges_max: usize,
@@ -157,7 +160,8 @@ impl SyncRun<'_> {
         self.cx.view().config.sync
     }
 
-    /// The bytes of rows that a peer is asked for at a time. They must arrive long before their timeout.
+    /// The bytes of rows that a peer is asked for at a time. They must arrive long before their
+    /// timeout.
     pub(super) fn limit_bytes(&self, peer: NodeId) -> usize {
         let rate =
             self.cx.view().slow_rates(peer).incoming.and_then(|rate| usize::try_from(rate).ok());
@@ -196,7 +200,8 @@ impl SyncRun<'_> {
         Ok(())
     }
 
-    /// Asks for the hashes of all these ranges in one round trip, and for their missing rows in a second one.
+    /// Asks for the hashes of all these ranges in one round trip, and for their missing rows in a
+    /// second one.
     async fn pull_together(
         &mut self,
         peer: NodeId,
@@ -310,7 +315,8 @@ impl SyncRun<'_> {
         Ok(HashPage { hashes, next })
     }
 
-    /// Fetches those of a peer's rows that this node lacks or has differently, and returns their number.
+    /// Fetches those of a peer's rows that this node lacks or has differently, and returns their
+    /// number.
     pub(super) async fn pull_listed(
         &mut self,
         peer: NodeId,
@@ -335,14 +341,15 @@ impl SyncRun<'_> {
             let rows = hashes.into_iter().filter(|(key, _)| withheld.contains(key)).collect();
             let still =
                 self.send_question(peer, CompareQuery::Same { table, rows }).await?.into_flags();
-            // A withheld row that the peer still has is damaged. Otherwise, it was deleted meanwhile.
+            // A withheld row that the peer still has is damaged. Otherwise, it was deleted
+            // meanwhile.
             still.ok_or_else(|| SyncError::Peer(unexpected_response()))?.contains(&true)
         };
         Ok((rows, is_damaged))
     }
 
-    /// The keys of rows that this node lacks or has differently, except those damaged here. A damaged row may have been
-    /// newer than a single peer's, so a read quorum replaces it.
+    /// The keys of rows that this node lacks or has differently, except those damaged here. A
+    /// damaged row may have been newer than a single peer's, so a read quorum replaces it.
     pub(super) async fn find_missing(
         &self,
         table: Table,
@@ -407,8 +414,8 @@ impl SyncRun<'_> {
         Ok((pulled, withheld))
     }
 
-    /// Fetches the missing manifests of these objects. One that was completed after the manifests were compared would be
-    /// unreadable here, and reads would spread its row alone.
+    /// Fetches the missing manifests of these objects. One that was completed after the manifests
+    /// were compared would be unreadable here, and reads would spread its row alone.
     pub(super) async fn fetch_manifests(
         &self,
         peer: NodeId,
@@ -431,9 +438,9 @@ impl SyncRun<'_> {
         Ok(())
     }
 
-    /// The guard for rows that are requested from now on: this node has collected no tombstones since. A peer may send
-    /// an old row until it learns of the tombstone. Then every holder has the tombstone, and once this node has
-    /// collected it, nothing rejects the old row.
+    /// The guard for rows that are requested from now on: this node has collected no tombstones
+    /// since. A peer may send an old row until it learns of the tombstone. Then every holder has
+    /// the tombstone, and once this node has collected it, nothing rejects the old row.
     pub(super) async fn collection_guard(&self) -> Result<Guard, PeerError> {
         let count = meta::COLLECTED_COUNT.read_encoded(self.cx).await?;
         Ok(meta::COLLECTED_COUNT.guard_encoded(count))
@@ -521,7 +528,8 @@ fn expect_fingerprints(
     each.ok_or_else(unexpected_response)
 }
 
-/// An answer that does not fit the question. From this node, it would be a bug. A peer may run another release.
+/// An answer that does not fit the question. From this node, it would be a bug. A peer may run
+/// another release.
 pub(super) fn unexpected_response() -> PeerError {
     log::error!("sync: unexpected answer");
     PeerError::Malformed

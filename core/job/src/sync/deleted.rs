@@ -1,19 +1,20 @@
 //! Removes rows that were deleted without this node.
 //!
-//! A tombstone is collected once all holders have it. But a database that was restored from a copy lacks the tombstones
-//! that came after it, and a node without a role does not delay their collection. Such a database may contain objects
-//! that were deleted long ago. Other nodes do not fetch rows of a recovering node. At the end of its recovery, it
-//! removes what was deleted.
+//! A tombstone is collected once all holders have it. But a database that was restored from a copy
+//! lacks the tombstones that came after it, and a node without a role does not delay their
+//! collection. Such a database may contain objects that were deleted long ago. Other nodes do not
+//! fetch rows of a recovering node. At the end of its recovery, it removes what was deleted.
 //!
-//! The [judge] decides about each old row that none of its other holders has, nor a later one at its key.
-//! Among [foreign](super::origin) rows, it also decides about the young ones.
+//! The [judge] decides about each old row that none of its other holders has, nor a later one at
+//! its key. Among [foreign](super::origin) rows, it also decides about the young ones.
 //!
-//! The others may have an earlier row at the key: that of the last acknowledged write, or its tombstone. This node had it
-//! too, or would have fetched it, but the later row replaced it here. So it fetches theirs before it vouches. Otherwise,
-//! the others would fetch a row whose data they have dropped, and lose the acknowledged one.
+//! The others may have an earlier row at the key: that of the last acknowledged write, or its
+//! tombstone. This node had it too, or would have fetched it, but the later row replaced it here.
+//! So it fetches theirs before it vouches. Otherwise, the others would fetch a row whose data they
+//! have dropped, and lose the acknowledged one.
 //!
-//! References to blocks are removed only if no holder lists their data either, so that no remaining object loses its
-//! blocks.
+//! References to blocks are removed only if no holder lists their data either, so that no remaining
+//! object loses its blocks.
 //!
 //! An object or upload that is in doubt is [held back](super::doubtful_rows) for the operator.
 //!
@@ -21,8 +22,9 @@
 //! After such a fetch, an object is also held back if another holder holds it back, or does not
 //! answer and may yet do so. Removing the object would drop its data on that holder too.
 //!
-//! Only a replica that reads rely on keeps and spreads a row that too few others have reported missing. It may be one of
-//! those that have acknowledged it. With `consistency_mode = "dangerous"`, it may have done so alone.
+//! Only a replica that reads rely on keeps and spreads a row that too few others have reported
+//! missing. It may be one of those that have acknowledged it. With
+//! `consistency_mode = "dangerous"`, it may have done so alone.
 
 use std::collections::BTreeMap;
 
@@ -70,8 +72,8 @@ use crate::{
     rows::{commit_local, remove_op},
 };
 
-/// Rows that objects and uploads refer to at their own position are removed with them. References to blocks are at
-/// other positions. Where this node is no holder, each row is compared by itself.
+/// Rows that objects and uploads refer to at their own position are removed with them. References
+/// to blocks are at other positions. Where this node is no holder, each row is compared by itself.
 const HOLDER_TABLES: [Table; 5] =
     [Table::Object, Table::Upload, Table::BlockRef, Table::Part, Table::Manifest];
 
@@ -134,9 +136,9 @@ impl SuspectRow {
 }
 
 impl SyncRun<'_> {
-    /// Removes rows that were deleted without this node, once it has fetched those of the others. Returns false if a
-    /// peer has stopped answering, and this has to be retried: once this node counts as complete, the others fetch all
-    /// its rows.
+    /// Removes rows that were deleted without this node, once it has fetched those of the others.
+    /// Returns false if a peer has stopped answering, and this has to be retried: once this node
+    /// counts as complete, the others fetch all its rows.
     pub(super) async fn remove_deleted(
         &self,
         partitions: impl Iterator<Item = (Position, Position)>,
@@ -213,8 +215,8 @@ impl SyncRun<'_> {
         self.resolve_suspects(judge, suspects).await
     }
 
-    /// The rows that `peer` lacks or has differently, and that are foreign, or so old that their tombstones may have
-    /// been collected.
+    /// The rows that `peer` lacks or has differently, and that are foreign, or so old that their
+    /// tombstones may have been collected.
     async fn find_suspects(
         &self,
         judge: Judge,
@@ -337,7 +339,8 @@ impl SyncRun<'_> {
             let earlier =
                 answers.iter().filter(|(_, it)| it.values.get(at).is_some_and(Option::is_some));
             let earlier: Vec<NodeId> = earlier.map(|(node, _)| *node).collect();
-            // A holder removes parts and manifests with their object or upload, unless a peer has an earlier row.
+            // A holder removes parts and manifests with their object or upload, unless a peer has
+            // an earlier row.
             let is_alone =
                 !holds || !matches!(table, Table::Part | Table::Manifest) || !earlier.is_empty();
             if !is_unknown || !is_alone {

@@ -1,8 +1,10 @@
-//! Holds back rows that are in doubt (`judge`): they were deleted elsewhere, or are the last copies.
+//! Holds back rows that are in doubt (`judge`): they were deleted elsewhere, or are the last
+//! copies.
 //!
-//! Such a row moves to [`Table::Meta`], where no client and no other node finds it. A reference to a block also stays in
-//! its table, where it keeps the file. All their data stays: the node erases nothing that it has handed over, and no node
-//! drops data at their position for lack of a row. The operator decides whether to publish or discard them.
+//! Such a row moves to [`Table::Meta`], where no client and no other node finds it. A reference to
+//! a block also stays in its table, where it keeps the file. All their data stays: the node erases
+//! nothing that it has handed over, and no node drops data at their position for lack of a row. The
+//! operator decides whether to publish or discard them.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +62,8 @@ mews_store::impl_decode!(Publication);
 /// Rows per batch: at most some 1 MiB with their payloads.
 const ROWS_PER_BATCH: usize = 64;
 
-/// The stored number of held rows. Each change of these rows checks that no other one has come between.
+/// The stored number of held rows. Each change of these rows checks that no other one has come
+/// between.
 struct DoubtfulCount(Option<Stored>);
 
 impl DoubtfulCount {
@@ -235,8 +238,9 @@ pub async fn request_publication(cx: &Cx) -> Result<bool, PeerError> {
     Ok(has_rows)
 }
 
-/// If the operator has asked for it, puts a page of rows back into their tables, in one batch with `progress`. Other
-/// nodes fetch them from there, or get them in the next hand-over. Returns false if there was nothing to do.
+/// If the operator has asked for it, puts a page of rows back into their tables, in one batch with
+/// `progress`. Other nodes fetch them from there, or get them in the next hand-over. Returns false
+/// if there was nothing to do.
 ///
 /// An object that would not become readable stays held, because a merge would drop its data.
 pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerError> {
@@ -313,7 +317,8 @@ fn plan_publication(held_key: &[u8], held_value: &Stored) -> Result<Op, PeerErro
     Ok(Op::Merge { table, key: row_key.to_vec(), value, inline })
 }
 
-/// Deletes the rows. The offload or the operator's repairs then drop their data. Returns their number.
+/// Deletes the rows. The offload or the operator's repairs then drop their data. Returns their
+/// number.
 pub async fn discard_rows(cx: &Cx) -> Result<u64, PeerError> {
     commit_local(cx, vec![PUBLISH_ROW.remove_op()]).await?;
     let mut discarded = 0;

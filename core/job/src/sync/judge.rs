@@ -1,14 +1,17 @@
-//! Decides whether a row that its holders lack was deleted, or is the last copy. Both a [recovery](super::deleted) and a
-//! [hand-over](crate::rebalance::hand_over) ask this judge, and [hold back](super::doubtful_rows) the rows in doubt.
+//! Decides whether a row that its holders lack was deleted, or is the last copy. Both a
+//! [recovery](super::deleted) and a [hand-over](crate::rebalance::hand_over) ask this judge, and
+//! [hold back](super::doubtful_rows) the rows in doubt.
 //!
-//! A tombstone is later than the row that it deletes, and lives for a day. So a younger row was not deleted: the holders
-//! would have its tombstone.
+//! A tombstone is later than the row that it deletes, and lives for a day. So a younger row was not
+//! deleted: the holders would have its tombstone.
 //!
-//! Each acknowledged row is on a write quorum. So without a deletion, one of a read quorum of [witnesses](Witness) would have
-//! the row, or a later one. That proof needs a row that a write quorum of these holders once had. It fails if:
+//! Each acknowledged row is on a write quorum. So without a deletion, one of a read quorum of
+//! [witnesses](Witness) would have the row, or a later one. That proof needs a row that a write
+//! quorum of these holders once had. It fails if:
 //!
 //! * the row may be [from another cluster](super::origin);
-//! * the others have continued without a write quorum, which may have acknowledged the row without them;
+//! * the others have continued without a write quorum, which may have acknowledged the row without
+//!   them;
 //! * a restored image [may have acknowledged it alone](origin::may_have_written_alone);
 //! * one node acknowledges writes alone, with `consistency_mode = "dangerous"`.
 
@@ -80,7 +83,8 @@ impl Judge {
         })
     }
 
-    /// The judge of rows that a hand-over has found on a write quorum, or superseded there, at `since` or later.
+    /// The judge of rows that a hand-over has found on a write quorum, or superseded there, at
+    /// `since` or later.
     pub fn after_hand_over(self, since: Timestamp) -> Self {
         Self {
             has_foreign_rows: false,

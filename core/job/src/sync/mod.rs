@@ -1,16 +1,16 @@
 //! Anti-entropy: fetches the rows that other replicas have and this node lacks.
 //!
-//! Nodes only pull. A run compares every partition that this node holds, in any layout in force, with each of the other
-//! holders. Equal partitions cost a fingerprint. Differences are narrowed down (see [`mews_store::digest`]), and only
-//! rows that differ are sent. Rows merge by the rules of their tables, so the order of pulls, repetitions and
-//! interruptions do not matter.
+//! Nodes only pull. A run compares every partition that this node holds, in any layout in force,
+//! with each of the other holders. Equal partitions cost a fingerprint. Differences are narrowed
+//! down (see [`mews_store::digest`]), and only rows that differ are sent. Rows merge by the rules
+//! of their tables, so the order of pulls, repetitions and interruptions do not matter.
 //!
-//! A node may have an empty database, or be new to a partition. It vouches for the partition once it has pulled from a
-//! read quorum of the former holders: every acknowledged write is on one of them. In all consistency modes, this means
-//! the quorum that overlaps with that of writes.
+//! A node may have an empty database, or be new to a partition. It vouches for the partition once
+//! it has pulled from a read quorum of the former holders: every acknowledged write is on one of
+//! them. In all consistency modes, this means the quorum that overlaps with that of writes.
 //!
-//! A recovering node may have rows that were deleted long ago. Only other recovering nodes pull from it, until it has
-//! removed those (see `deleted`).
+//! A recovering node may have rows that were deleted long ago. Only other recovering nodes pull
+//! from it, until it has removed those (see `deleted`).
 
 mod changes;
 mod compare;
@@ -57,15 +57,15 @@ use crate::{
     pacing::yield_to_requests,
 };
 
-/// Partitions whose fingerprints are requested at a time: with seven tables, a question of some 5 KiB and an answer of
-/// 12 KiB.
+/// Partitions whose fingerprints are requested at a time: with seven tables, a question of some 5
+/// KiB and an answer of 12 KiB.
 const PARTITIONS_PER_READ: usize = 64;
 
 /// Compares this node's rows with those of all other replicas, and fetches those that it lacks.
 ///
-/// A run has no time limit, but the node stops it for a new layout. With a limit of some minutes, each run would begin
-/// again with the first partitions. It would never reach the last ones of a store where large buckets change all the
-/// time.
+/// A run has no time limit, but the node stops it for a new layout. With a limit of some minutes,
+/// each run would begin again with the first partitions. It would never reach the last ones of a
+/// store where large buckets change all the time.
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let view = cx.view();
     if view.ring.version() == 0 {
@@ -101,7 +101,8 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if copies.min(coverage) == Coverage::TooFew {
         return Ok(judge_incomplete_run(cx, run.skipped_reachable).await);
     }
-    // Also where this node holds nothing any more: a later layout may give it back what it has not offloaded yet.
+    // Also where this node holds nothing any more: a later layout may give it back what it has not
+    // offloaded yet.
     if view.recovering && !run.remove_deleted(view.ring.partitions()).await? {
         return Ok(judge_incomplete_run(cx, run.skipped_reachable).await);
     }
@@ -136,8 +137,8 @@ fn describe_blocked_recovery(peer: NodeId) -> Problem {
     )
 }
 
-/// Fetches the keys, tokens and buckets that this node lacks from the nearest quorum. Then it has every acknowledged
-/// revocation. The other nodes, which may be slow, are left to the next sync.
+/// Fetches the keys, tokens and buckets that this node lacks from the nearest quorum. Then it has
+/// every acknowledged revocation. The other nodes, which may be slow, are left to the next sync.
 pub(super) async fn compare_access_rows(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let view = cx.view();
     let replicas = view.ring.full_copy();
@@ -162,7 +163,8 @@ fn list_full_copy_ranges() -> Vec<(Table, Position, Position)> {
     FULL_COPY_TABLES.iter().map(|table| (*table, Position(0), Position(0))).collect()
 }
 
-/// The side that failed. A peer is skipped for the rest of the run. A failure of this node ends the run.
+/// The side that failed. A peer is skipped for the rest of the run. A failure of this node ends the
+/// run.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 enum SyncError {
@@ -204,9 +206,11 @@ struct SyncRun<'a> {
     failed_peers: BTreeSet<NodeId>,
     /// One of them that has met a damaged page.
     unreadable_peer: Option<NodeId>,
-    /// Whether a failed peer is reachable. For an unreachable one, a sync begins as soon as it is back.
+    /// Whether a failed peer is reachable. For an unreachable one, a sync begins as soon as it is
+    /// back.
     skipped_reachable: bool,
-    /// Whether each partition was compared with a read quorum, so that this node has all acknowledged rows.
+    /// Whether each partition was compared with a read quorum, so that this node has all
+    /// acknowledged rows.
     has_read_quorums: bool,
     pulled: u64,
     /// Rows per question about a large position.
@@ -247,7 +251,8 @@ impl<'a> SyncRun<'a> {
         Ok(assess_coverage(self.cx.view(), &ring.full_copy_write_sets(), &responders))
     }
 
-    /// Compares partitions with all their other holders. The partition with the fewest answers determines the result.
+    /// Compares partitions with all their other holders. The partition with the fewest answers
+    /// determines the result.
     async fn sync_partitions(
         &mut self,
         chunk: &[(Position, Position)],
@@ -292,7 +297,8 @@ impl<'a> SyncRun<'a> {
         Ok(each.min().unwrap_or(Coverage::Quorum))
     }
 
-    /// Fetches differing rows in these ranges of positions from `peer`, and records whether it has answered.
+    /// Fetches differing rows in these ranges of positions from `peer`, and records whether it has
+    /// answered.
     async fn pull_from_peer(
         &mut self,
         peer: NodeId,
@@ -302,7 +308,8 @@ impl<'a> SyncRun<'a> {
         if self.failed_peers.contains(&peer) {
             return Ok(());
         }
-        // Ask this before fetching rows: a peer that is complete later may have lacked some of the requested rows.
+        // Ask this before fetching rows: a peer that is complete later may have lacked some of the
+        // requested rows.
         let pulled = match self.is_peer_complete(peer).await {
             Ok(false) if !self.cx.view().recovering => return Ok(()),
             Ok(whole) => {
@@ -333,7 +340,8 @@ impl<'a> SyncRun<'a> {
         }
     }
 
-    /// Whether a failed peer has lost only one of its connections. It never goes down then, so no return begins a sync.
+    /// Whether a failed peer has lost only one of its connections. It never goes down then, so no
+    /// return begins a sync.
     async fn is_failed_peer_still_up(&self) -> bool {
         let mut peers = self.failed_peers.clone();
         peers.retain(|peer| self.cx.view().is_up(*peer));
@@ -378,13 +386,14 @@ impl<'a> SyncRun<'a> {
     }
 }
 
-/// Whether this node may vouch for the rows of these replica sets (oldest first), after pulling from the peers that
-/// have answered.
+/// Whether this node may vouch for the rows of these replica sets (oldest first), after pulling
+/// from the peers that have answered.
 ///
-/// For a set of an older layout, it needs a read quorum, which may include itself. In the newest set, it has held its
-/// own share since that layout came into force. Rows that it lacks were written to a quorum of the others. A node whose
-/// database has lost rows does not count, be it this one or another. But once every other member has answered, there is
-/// nothing more to wait for.
+/// For a set of an older layout, it needs a read quorum, which may include itself. In the newest
+/// set, it has held its own share since that layout came into force. Rows that it lacks were
+/// written to a quorum of the others. A node whose database has lost rows does not count, be it
+/// this one or another. But once every other member has answered, there is nothing more to wait
+/// for.
 fn assess_coverage(view: &View, sets: &[Replicas<'_>], responders: &Responders) -> Coverage {
     let each = sets.iter().enumerate().map(|(age, set)| {
         let here = set.nodes.contains(&view.node) && !view.recovering;

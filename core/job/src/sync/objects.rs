@@ -1,8 +1,9 @@
-//! Pulls a range of which this node lacks most objects, in the order in which the peer has stored them.
+//! Pulls a range of which this node lacks most objects, in the order in which the peer has stored
+//! them.
 //!
-//! Rows are stored by key, and inline payloads by version. Fetched with its row, each payload would cost the peer a random
-//! page. So the rows come first and wait in memory, and the payloads follow by version. Each row is still committed
-//! together with its payload.
+//! Rows are stored by key, and inline payloads by version. Fetched with its row, each payload would
+//! cost the peer a random page. So the rows come first and wait in memory, and the payloads follow
+//! by version. Each row is still committed together with its payload.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +26,8 @@ use super::{
     compare::{PAGE_BYTES, merge_op, unexpected_response},
 };
 
-/// Waiting rows are lost if the connection breaks. So they are at most what the line carries in this many seconds.
+/// Waiting rows are lost if the connection breaks. So they are at most what the line carries in
+/// this many seconds.
 const WAITING_SECONDS_MAX: usize = 16;
 
 /// The key and the value of a peer's row.

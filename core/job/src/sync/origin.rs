@@ -1,8 +1,10 @@
-//! Records in the database which cluster it belongs to. The cluster's ID comes with its first layout.
+//! Records in the database which cluster it belongs to. The cluster's ID comes with its first
+//! layout.
 //!
-//! A snapshot may be restored into a cluster that was founded anew, after the loss of all metadata. Its founders have lost
-//! nothing, and yet have never had the snapshot's rows. So these rows are *foreign* until the other nodes have fetched them,
-//! and no [judge](super::judge) takes their absence for a deletion.
+//! A snapshot may be restored into a cluster that was founded anew, after the loss of all metadata.
+//! Its founders have lost nothing, and yet have never had the snapshot's rows. So these rows are
+//! *foreign* until the other nodes have fetched them, and no [judge](super::judge) takes their
+//! absence for a deletion.
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, node::control, task::Cx};
@@ -39,7 +41,8 @@ async fn read_origin(cx: &Cx) -> Result<Option<OriginRow>, PeerError> {
     Ok(meta::ORIGIN.read(cx).await?.map(Stored::sound_or_default))
 }
 
-/// Makes the database a part of this node's cluster, and records whether it brings rows from elsewhere.
+/// Makes the database a part of this node's cluster, and records whether it brings rows from
+/// elsewhere.
 pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
     let view = cx.view();
     let origin = read_origin(cx).await?;
@@ -64,7 +67,8 @@ pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
         vec![meta::ORIGIN.set_op(&OriginRow { cluster: view.cluster, foreign_since: None })]
     };
     if has_other_cluster && is_restored {
-        // The snapshot of another node may have the objects whose writes are still open in this one.
+        // The snapshot of another node may have the objects whose writes are still open in this
+        // one.
         ops.push(record_loss(cx.own_time().date(), LOSS_CAUSE));
     }
     commit_local(cx, ops).await
@@ -99,7 +103,8 @@ pub(super) async fn has_foreign_rows(cx: &Cx) -> Result<bool, PeerError> {
     Ok(read_origin(cx).await?.is_some_and(|stored| stored != native))
 }
 
-/// Ends the time of foreign rows, if `are_fetched` says that the other nodes have fetched all rows since it began.
+/// Ends the time of foreign rows, if `are_fetched` says that the other nodes have fetched all rows
+/// since it began.
 pub(super) async fn end_foreign_time(
     cx: &Cx,
     are_fetched: impl FnOnce(Timestamp) -> bool,

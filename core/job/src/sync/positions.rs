@@ -19,19 +19,20 @@ use crate::pacing::run_concurrently;
 
 const PIECES_PER_SPLIT: usize = 64;
 
-/// Rows that a peer hashes for the first question about a position. With cold caches on a busy hard disk, each page of
-/// some 16 rows takes a seek. That makes 64 seeks, far below [`RPC_TIMEOUT`](mews_cluster::rpc::RPC_TIMEOUT).
+/// Rows that a peer hashes for the first question about a position. With cold caches on a busy hard
+/// disk, each page of some 16 rows takes a seek. That makes 64 seeks, far below
+/// [`RPC_TIMEOUT`](mews_cluster::rpc::RPC_TIMEOUT).
 pub(super) const FIRST_WINDOW: u64 = 1024;
 
 /// Maximum rows per question. A peer with twice as many still reads them all.
 const WINDOW_MAX: u64 = CompareQuery::HASHED_ROWS_MAX / 2;
 
-/// After a faster answer, the next question to a peer is larger. After an answer that takes four times as long, it is
-/// smaller.
+/// After a faster answer, the next question to a peer is larger. After an answer that takes four
+/// times as long, it is smaller.
 pub(super) const FAST_RESPONSE: Duration = Duration::from_secs(1);
 
-/// The rows of all positions that are searched concurrently. The least is as many as concurrent pages of hashes have.
-/// A position beyond the most fills its round trips alone.
+/// The rows of all positions that are searched concurrently. The least is as many as concurrent
+/// pages of hashes have. A position beyond the most fills its round trips alone.
 const GROUP_ROWS_MIN: u64 = 4 * FIRST_WINDOW;
 const GROUP_ROWS_MAX: u64 = 16 * FIRST_WINDOW;
 
@@ -48,8 +49,9 @@ fn choose_piece_rows(range_rows: u64, leaf_rows: u64) -> u64 {
 }
 
 impl SyncRun<'_> {
-    /// Fetches the missing rows at these single positions. Each search takes several round trips, so the positions of a
-    /// table are searched concurrently, as far as the peer's disk and line allow.
+    /// Fetches the missing rows at these single positions. Each search takes several round trips,
+    /// so the positions of a table are searched concurrently, as far as the peer's disk and line
+    /// allow.
     pub(super) async fn pull_positions(
         &mut self,
         peer: NodeId,
@@ -95,7 +97,8 @@ impl SyncRun<'_> {
         Ok(())
     }
 
-    /// Compares the rows of a table at one position, in windows that a peer hashes in about a second.
+    /// Compares the rows of a table at one position, in windows that a peer hashes in about a
+    /// second.
     async fn pull_position(
         &mut self,
         peer: NodeId,
@@ -107,12 +110,14 @@ impl SyncRun<'_> {
             let window = self.split_rows(table, (from, until.clone()), self.window_rows, 1).await?;
             let end = window.last().and_then(|((_, end), _)| end.clone());
             let mut open = self.compare_pieces(peer, table, window).await?;
-            // Depth first, which bounds `open`: a range has at most PIECES parts, and 64³ rows are more than a window.
+            // Depth first, which bounds `open`: a range has at most PIECES parts, and 64³ rows are
+            // more than a window.
             while let Some((range, rows)) = open.pop() {
                 let rows = choose_piece_rows(rows, self.limits().leaf_rows);
                 let range_end = range.1.clone();
                 let pieces = self.split_rows(table, range, rows, PIECES_PER_SPLIT).await?;
-                // Clients have added rows since the range was counted, so the pieces do not reach its end.
+                // Clients have added rows since the range was counted, so the pieces do not reach
+                // its end.
                 if let Some(((_, Some(reached)), _)) = pieces.last()
                     && range_end.as_ref() != Some(reached)
                 {
@@ -147,8 +152,8 @@ impl SyncRun<'_> {
         Ok(cut.into_iter().map(piece).collect())
     }
 
-    /// Compares pieces with those of a peer. Fetches missing rows in small pieces. Returns the larger pieces that
-    /// differ, with this node's number of rows.
+    /// Compares pieces with those of a peer. Fetches missing rows in small pieces. Returns the
+    /// larger pieces that differ, with this node's number of rows.
     async fn compare_pieces(
         &mut self,
         peer: NodeId,
@@ -164,7 +169,8 @@ impl SyncRun<'_> {
                 _ => self.read_fingerprints(peer, table, &pieces).await?,
             };
             if theirs.is_empty() {
-                // This node has few rows, or the peer more than twice as many: all of its hashes are needed.
+                // This node has few rows, or the peer more than twice as many: all of its hashes
+                // are needed.
                 let (range, _) = pieces.remove(0);
                 self.pull_range(peer, table, range).await?;
                 continue;
@@ -190,8 +196,8 @@ impl SyncRun<'_> {
         Ok(differing)
     }
 
-    /// A peer's fingerprints of these pieces. If the peer has more than twice as many rows as this node, only those of
-    /// the first pieces.
+    /// A peer's fingerprints of these pieces. If the peer has more than twice as many rows as this
+    /// node, only those of the first pieces.
     async fn read_fingerprints(
         &mut self,
         peer: NodeId,

@@ -1,4 +1,5 @@
-//! Records since when the database of a node has lost nothing. Only then does a missing row prove a deletion.
+//! Records since when the database of a node has lost nothing. Only then does a missing row prove a
+//! deletion.
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
@@ -30,8 +31,8 @@ const LOSS_CAUSE: &str = "this node has lost rows, and too few other nodes had c
 const NEVER_LOST: Timestamp = Timestamp(0);
 
 impl SyncRun<'_> {
-    /// Records in the database that it has all rows that this node should have under this layout version, and since
-    /// when.
+    /// Records in the database that it has all rows that this node should have under this layout
+    /// version, and since when.
     pub(super) async fn record_synced(&self, coverage: Coverage) -> Result<(), PeerError> {
         let keys = [SYNCED_LAYOUT_KEY, WITNESS_KEY].map(|key| (Table::Meta, key.to_vec()));
         let stored = quorum::get_local(self.cx, keys.to_vec()).await?;
@@ -62,8 +63,8 @@ impl SyncRun<'_> {
         let changed =
             rows.filter(|((_, value), stored)| !stored.as_ref().is_some_and(|it| it.equals(value)));
         let ops = changed.map(|(((table, key), value), _)| merge_op(table, key, value));
-        // The promises that were lost with the rows do not come back. After a mere restart, the node is complete. A new
-        // member has lost nothing, but cannot be told apart.
+        // The promises that were lost with the rows do not come back. After a mere restart, the
+        // node is complete. A new member has lost nothing, but cannot be told apart.
         let lost = self.cx.view().recovering && self.cx.view().complete_version == 0;
         // Without other members, all writers have ended with the last process.
         let has_writers = self.cx.view().ring.members().len() > 1;
@@ -87,7 +88,8 @@ impl SyncRun<'_> {
         recheck::follow_peers_op(self.cx, self.last_recoveries.values().copied()).await
     }
 
-    /// The losses of other nodes count too, because the block lists of their references may be here.
+    /// The losses of other nodes count too, because the block lists of their references may be
+    /// here.
     async fn request_restoration_after_loss(&self, own: Witness) -> Result<Vec<Op>, PeerError> {
         let now = self.now();
         let losses = self.list_witnesses().map(|other| other.since).chain([own.since]);
@@ -106,7 +108,8 @@ impl SyncRun<'_> {
             && self.cx.view().complete_version >= self.cx.view().ring.version()
     }
 
-    /// Whether this run has fetched the rows of all other storage nodes, and none of these has lacked any.
+    /// Whether this run has fetched the rows of all other storage nodes, and none of these has
+    /// lacked any.
     fn has_pulled_from_all(&self) -> bool {
         let sets = self.cx.view().ring.full_copy_write_sets();
         let mut others =
@@ -118,7 +121,8 @@ impl SyncRun<'_> {
         })
     }
 
-    /// Whether this node has compared all its rows with all their holders: it neither holds back nor hands over any.
+    /// Whether this node has compared all its rows with all their holders: it neither holds back
+    /// nor hands over any.
     async fn is_settled(&self) -> Result<bool, PeerError> {
         Ok(self.is_complete()
             && self.has_pulled_from_all()
@@ -126,13 +130,15 @@ impl SyncRun<'_> {
             && doubtful_rows::count_rows(self.cx).await? == 0)
     }
 
-    /// The records of the other members. A time in the future is from a wrong clock, and would cover future losses.
+    /// The records of the other members. A time in the future is from a wrong clock, and would
+    /// cover future losses.
     fn list_witnesses(&self) -> impl Iterator<Item = &Witness> {
         let now = self.now();
         self.complete_peers.values().flatten().filter(move |other| other.since <= now)
     }
 
-    /// Whether the other members have fetched all rows of this node after this time, and have lost nothing since.
+    /// Whether the other members have fetched all rows of this node after this time, and have lost
+    /// nothing since.
     fn have_others_fetched(&self, since: Timestamp) -> bool {
         // For clocks that differ.
         let slack = self.cx.view().config.tombstone_delay / 8;
@@ -155,8 +161,9 @@ impl SyncRun<'_> {
         if coverage < Coverage::Quorum {
             return now;
         }
-        // The rows that this node has fetched are as complete as those of the others. During a layout change, it may
-        // have been complete for a layout that lost a conflict, and fetch those of other partitions now.
+        // The rows that this node has fetched are as complete as those of the others. During a
+        // layout change, it may have been complete for a layout that lost a conflict, and fetch
+        // those of other partitions now.
         let changes = ring.oldest() < ring.version();
         let fetched = view.recovering || view.complete_version < ring.version() || changes;
         let storage = ring.full_copy().nodes;

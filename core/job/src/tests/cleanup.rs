@@ -276,7 +276,8 @@ fn run_orphans_with_view(host: &mut Host, change: impl FnOnce(&mut View)) -> usi
     host.blocks().len()
 }
 
-/// A node that has left the layout is not complete by any later one. It has no rows that might still come.
+/// A node that has left the layout is not complete by any later one. It has no rows that might
+/// still come.
 #[test]
 fn node_without_role_quarantines_its_orphans() {
     let mut host = bare_host(12);

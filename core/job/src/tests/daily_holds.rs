@@ -12,7 +12,8 @@ const MINUTE: Duration = Duration::from_mins(1);
 const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
 
-/// A host with a daily snapshot for each of these days. The block with the number of a day was deleted after its snapshot.
+/// A host with a daily snapshot for each of these days. The block with the number of a day was
+/// deleted after its snapshot.
 pub(super) fn host_after_days(days: u8) -> Host {
     let mut host = bare_host(1);
     for day in 1..=days {

@@ -230,7 +230,8 @@ fn block_of_released_partition_is_fetched_only_when_it_returns() {
 fn block_is_fetched_from_holder_of_discarded_layout() {
     let blocks = [test_block(1)];
     let hash = blocks[0].hash();
-    // The last node has stored it as a holder in a layout that lost against another one of the same version.
+    // The last node has stored it as a holder in a layout that lost against another one of the same
+    // version.
     let mut cluster = Cluster::new(3, &build_layout(1, 3, |_| vec![0]));
     cluster.hosts[2].put_data(POSITION, test_id(1), &blocks);
     cluster.hosts[0].apply_ops(vec![ref_row(test_id(1), &blocks[0])]);

@@ -1,5 +1,6 @@
-//! `skip-dead-nodes` leaves out nodes that were only cut off: two of three holders go on by the old layout and acknowledge writes,
-//! while the third hands everything to others. What the two have written must not be lost when they are back.
+//! `skip-dead-nodes` leaves out nodes that were only cut off: two of three holders go on by the old
+//! layout and acknowledge writes, while the third hands everything to others. What the two have
+//! written must not be lost when they are back.
 
 use std::assert_matches;
 
@@ -182,8 +183,8 @@ fn a_promoted_delete_marker_that_the_holders_never_had_stays_in_force() {
     assert_eq!(count_handed_over_versions(promote), 3);
 }
 
-/// A write that reached only a node that was about to leave the layout, and was never acknowledged: the new holders knew of
-/// its data, and have dropped it.
+/// A write that reached only a node that was about to leave the layout, and was never acknowledged:
+/// the new holders knew of its data, and have dropped it.
 #[test]
 fn an_object_whose_data_was_dropped_is_not_handed_over() {
     let mut cluster = Cluster::with_old_layout();
@@ -254,7 +255,8 @@ fn an_unacknowledged_completion_does_not_replace_an_acknowledged_one() {
     }
 }
 
-/// The holders have lost their databases meanwhile. That they lack a row does not show that it was deleted.
+/// The holders have lost their databases meanwhile. That they lack a row does not show that it was
+/// deleted.
 #[test]
 fn only_copy_is_kept_after_holders_lose_their_databases() {
     let mut cluster = Cluster::with_old_layout();
@@ -271,7 +273,8 @@ fn only_copy_is_kept_after_holders_lose_their_databases() {
     assert_eq!((cluster.row_counts(Table::Object), cluster.count_held(0)), ([0, 1, 0, 0, 0], 1));
 }
 
-/// All nodes have compared their rows since the loss. Later, the holders have changed, and the object was deleted.
+/// All nodes have compared their rows since the loss. Later, the holders have changed, and the
+/// object was deleted.
 #[test]
 fn loss_before_last_full_sync_does_not_block_offload() {
     let mut cluster = Cluster::with_old_layout();
@@ -351,7 +354,8 @@ fn hand_over_does_not_revive_deleted_object() {
     assert_eq!(cluster.row_counts(Table::Object), [0; 5]);
 }
 
-/// A node that was switched off after an ordinary change, and for a week: its objects were deleted meanwhile.
+/// A node that was switched off after an ordinary change, and for a week: its objects were deleted
+/// meanwhile.
 #[test]
 fn old_row_unknown_to_holders_is_dropped_if_no_node_was_skipped() {
     let mut cluster = Cluster::with_old_layout();
@@ -362,7 +366,8 @@ fn old_row_unknown_to_holders_is_dropped_if_no_node_was_skipped() {
     assert_eq!(cluster.row_counts(Table::Object), [0, 1, 0, 0, 0]);
 }
 
-/// The same, but the node has no clock of its own, and starts with the time at which it was switched off.
+/// The same, but the node has no clock of its own, and starts with the time at which it was
+/// switched off.
 #[test]
 fn slow_clock_does_not_hand_over_old_rows() {
     let mut cluster = Cluster::with_old_layout();
@@ -389,7 +394,8 @@ fn hand_over_waits_until_holder_clocks_are_known() {
     assert_eq!(cluster.row_counts(Table::Object), [1, 1, 0, 0, 0]);
 }
 
-/// While the old layout is in force, the node has nothing to hand over. That says nothing about the time after it.
+/// While the old layout is in force, the node has nothing to hand over. That says nothing about the
+/// time after it.
 #[test]
 fn a_hand_over_counts_only_after_the_old_layout_has_retired() {
     let mut cluster = Cluster::with_old_layout();
@@ -426,7 +432,8 @@ fn damage_object_rows(host: &mut Host) {
     }
 }
 
-/// With two copies, one is a read quorum. But its damaged row may have a sound copy on the node that is away.
+/// With two copies, one is a read quorum. But its damaged row may have a sound copy on the node
+/// that is away.
 #[test]
 fn sync_does_not_treat_damaged_row_as_absent() {
     let old = build_layout(1, 4, |_| vec![0, 1]);

@@ -135,7 +135,8 @@ fn a_restoration_revives_no_object_that_was_deleted_while_rows_were_held() {
     );
 }
 
-/// A write that began under the old layout has reached only the skipped node, after its pass over all rows.
+/// A write that began under the old layout has reached only the skipped node, after its pass over
+/// all rows.
 #[test]
 fn a_row_that_arrives_while_rows_are_held_is_not_discarded_with_them() {
     let mut cluster = Cluster::with_old_layout();

@@ -1,4 +1,5 @@
-//! The search of a hand-over for rows in doubt ends on a line that keeps breaking, and is reported until then.
+//! The search of a hand-over for rows in doubt ends on a line that keeps breaking, and is reported
+//! until then.
 
 use mews_base::id::BucketId;
 use mews_cluster::node::gossip::DoubtState;
@@ -19,7 +20,8 @@ fn return_with_objects() -> Cluster {
         let row_key = key::object(BucketId([number; 16]), 0, b"key");
         let row = ObjectRow::new(test_id(1), blocks_content(5));
         cluster.write_to_old_quorum(&[merge_op(row_key, &row)]);
-        // Held rows leave their table. These rows stay, and each pass from the beginning asks about them again.
+        // Held rows leave their table. These rows stay, and each pass from the beginning asks about
+        // them again.
         let position = Position::of_shard(BucketId([number; 16]), 0);
         cluster.write_to_old_quorum(&[block_list_op(position, test_id(5), 0, &test_block(1))]);
     }

@@ -1,4 +1,5 @@
-//! A site keeps its old data while it lags behind the primary zone, and restores it after the loss of that zone.
+//! A site keeps its old data while it lags behind the primary zone, and restores it after the loss
+//! of that zone.
 
 use mews_cluster::{
     problem::code,
@@ -164,7 +165,8 @@ fn a_discard_frees_the_space_of_a_site_that_cannot_catch_up() {
     assert_eq!((cluster.count_site_blocks(), cluster.count_kept(&SITE, kept::PREFIX)), (5, 0));
 }
 
-/// The blocks of each version are dropped before they arrive, so the site does catch up again and again.
+/// The blocks of each version are dropped before they arrive, so the site does catch up again and
+/// again.
 #[test]
 #[ignore = "left to .ci/run"]
 fn the_last_complete_version_of_a_hot_key_survives_and_nothing_else_piles_up() {
@@ -252,7 +254,8 @@ fn nothing_is_released_during_a_cut_or_while_a_node_of_the_site_is_down() {
     }
 }
 
-/// After a cut, anti-entropy brings the drop of the old data, and the line fails before any object row.
+/// After a cut, anti-entropy brings the drop of the old data, and the line fails before any object
+/// row.
 #[test]
 #[ignore = "left to .ci/run"]
 fn an_object_survives_if_only_the_drop_of_its_data_has_arrived() {

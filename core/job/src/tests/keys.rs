@@ -1,4 +1,5 @@
-//! Nodes know which encryption keys their objects need, and rewrite the objects that need an old one.
+//! Nodes know which encryption keys their objects need, and rewrite the objects that need an old
+//! one.
 
 use mews_cluster::view::EncryptionKey;
 use mews_core::testing::{Reply, Req};

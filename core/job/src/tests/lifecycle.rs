@@ -151,7 +151,8 @@ fn newer_noncurrent_versions_are_counted_across_pages() {
     assert_eq!(listed.elements("VersionId").len(), 101);
 }
 
-/// Writes versions of one object, which are due three days later. Each call between the nodes then takes a second.
+/// Writes versions of one object, which are due three days later. Each call between the nodes then
+/// takes a second.
 fn slow_cluster_with_versions(count: usize, is_locked: bool) -> Cluster {
     let mut cluster = Cluster::replicated(3);
     let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";

@@ -80,7 +80,8 @@ fn objects_without_a_block_list_are_listed_once_over_several_pages() {
     assert_eq!(list_lost(&mut cluster, 0).0, expected);
 }
 
-/// Host 0 is the only holder, and has lost the references and the file of an object. Host 1 has joined with `has_file`.
+/// Host 0 is the only holder, and has lost the references and the file of an object. Host 1 has
+/// joined with `has_file`.
 fn lose_references(has_file: bool) -> (Cluster, Hash) {
     let mut cluster = Cluster::new(2, &build_layout(1, 1, |_| vec![0]));
     send_expecting_success(&mut cluster, Req::put("/bucket/key", vec![7; 9000]));

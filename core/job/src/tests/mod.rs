@@ -1,4 +1,5 @@
-//! Tests of the jobs on nodes in memory, with crashes that lose unsynced writes, and tasks stepped in any order.
+//! Tests of the jobs on nodes in memory, with crashes that lose unsynced writes, and tasks stepped
+//! in any order.
 
 #![allow(clippy::wildcard_enum_match_arm)]
 
@@ -180,7 +181,8 @@ trait ClusterJobs {
     /// Asserts that each of the first three nodes has so many rows.
     fn assert_rows(&self, table: Table, rows: usize);
     fn assert_empty(&self);
-    /// The rows that must be equal on all replicas: the synced tables, and those that hooks derive from them.
+    /// The rows that must be equal on all replicas: the synced tables, and those that hooks derive
+    /// from them.
     fn replicated_rows(&self, at: usize) -> BTreeMap<Table, RawRows>;
 }
 
@@ -266,7 +268,8 @@ trait HostJobs {
     fn run_jobs_for_days(&mut self);
     /// Writes a piece of data, all its blocks and rows, as a writer does that succeeds.
     fn put_data(&mut self, position: Position, data: VersionId, blocks: &[Payload]);
-    /// Asserts that the counts match the references, and that each referenced block has a sound file.
+    /// Asserts that the counts match the references, and that each referenced block has a sound
+    /// file.
     fn assert_blocks_sound(&self);
 }
 

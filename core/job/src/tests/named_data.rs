@@ -1,4 +1,5 @@
-//! A sync had fetched an object, but not yet the rows that it names, when its sources were lost. They return days later.
+//! A sync had fetched an object, but not yet the rows that it names, when its sources were lost.
+//! They return days later.
 
 use mews_base::id::BucketId;
 use mews_store::table::upload::{UploadOptions, UploadRow};
@@ -25,7 +26,8 @@ fn build_object(version: u64, data: u64) -> Op {
     merge_op(build_key(), &ObjectRow::new(test_id(version), blocks_content(data)))
 }
 
-/// The skipped nodes have the `written` rows and the list of [`DATA`]. The present holders have only the row `synced`.
+/// The skipped nodes have the `written` rows and the list of [`DATA`]. The present holders have
+/// only the row `synced`.
 fn return_after_half_a_sync(written: &[Op], synced: &Op) -> Cluster {
     let mut cluster = Cluster::with_old_layout();
     let list = block_list_op(find_position(), test_id(DATA), 0, &test_block(1));

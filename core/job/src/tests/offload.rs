@@ -241,7 +241,8 @@ fn unknown_reference_is_handed_over_with_its_block() {
     }
 }
 
-/// After a fork, the other side has its own layout with that version, and may have lost the node in it.
+/// After a fork, the other side has its own layout with that version, and may have lost the node in
+/// it.
 #[test]
 fn a_node_reports_no_hand_over_for_a_layout_in_which_it_has_stored_data() {
     let mut cluster = cluster_with_layouts(&[layout_held_by(1, &[0, 1, 2])]);

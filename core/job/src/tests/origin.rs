@@ -1,4 +1,5 @@
-//! A snapshot is restored into a cluster that was founded after it. The founders' lack of its rows proves nothing.
+//! A snapshot is restored into a cluster that was founded after it. The founders' lack of its rows
+//! proves nothing.
 
 use std::assert_matches;
 

@@ -187,7 +187,8 @@ fn pending_unlinks_are_retried_in_slices() {
     }
 }
 
-/// Runs a slice after which the rows with this prefix are as before, as if the slice had made no progress.
+/// Runs a slice after which the rows with this prefix are as before, as if the slice had made no
+/// progress.
 fn run_without_progress(host: &mut Host, job: Job, prefix: &[u8]) -> JobOutcome {
     let mut saved = host.store.rows(Table::Meta).map(|(key, value)| (key.to_vec(), value.to_vec()));
     let (row_key, value) = saved.find(|(key, _)| key.starts_with(prefix)).expect("a paused pass");
@@ -285,7 +286,8 @@ fn failed_step_of_a_repair_keeps_the_unsaved_steps_before_it() {
     host.apply_ops(vec![Op::merge(missing, &BlockRefRow::Live { owner: Some(POSITION) })]);
     host.run(Job::Repair);
     launch_repair(&mut host, Repair::Blocks);
-    // The first commit saves the first page. The second one queues the missing block, on the third page.
+    // The first commit saves the first page. The second one queues the missing block, on the third
+    // page.
     host.faults.commit = Some((1, CommitFault::NotApplied(PeerError::TimedOut)));
     assert_eq!(host.run(Job::Repair), JobOutcome::Failed);
     let running = host.run_flow(|cx| async move { list_running(&cx).await }).unwrap();

@@ -1,4 +1,5 @@
-//! A node is complete only after a check that fits the way in which its data directory can be wrong.
+//! A node is complete only after a check that fits the way in which its data directory can be
+//! wrong.
 
 use std::assert_matches;
 

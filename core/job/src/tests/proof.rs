@@ -110,7 +110,8 @@ fn old_intent_of_another_node_is_tried_again_once_the_clocks_are_known() {
     assert_eq!(cluster.hosts[1].count(Table::BlockList), 0);
 }
 
-/// While the holders are asked whether the data is in use, batches that name it are accepted as before.
+/// While the holders are asked whether the data is in use, batches that name it are accepted as
+/// before.
 #[test]
 fn stale_intent_does_not_block_completion_of_its_part() {
     let mut cluster = three_replicas();
@@ -167,7 +168,8 @@ fn abandoned_intent_keeps_its_referrer() {
     cluster.assert_empty();
 }
 
-/// Such an intent may be that of an aborted upload, whose parts would stay for good if it counted as done.
+/// Such an intent may be that of an aborted upload, whose parts would stay for good if it counted
+/// as done.
 #[test]
 fn abandoned_data_waits_for_the_end_of_a_salvage() {
     use mews_store::snapshots::{SALVAGED_KEY, SalvageRow};
@@ -183,7 +185,8 @@ fn abandoned_data_waits_for_the_end_of_a_salvage() {
     cluster.assert_empty();
 }
 
-/// An abort raced with a completion while several nodes held the upload. Now one node holds it, and it is complete.
+/// An abort raced with a completion while several nodes held the upload. Now one node holds it, and
+/// it is complete.
 #[test]
 fn sole_holder_keeps_referenced_data_despite_queued_drop() {
     let position = shard_position();
@@ -229,7 +232,8 @@ fn cleanup_of_an_upload_after_the_collection_of_its_intent_queues_no_further_one
     assert_eq!(cluster.hosts[1].count(Table::Queue), queued);
 }
 
-/// Node 0 has lost its database and fetches it again. Its repair of references is due when it has the references, and not yet the lists.
+/// Node 0 has lost its database and fetches it again. Its repair of references is due when it has
+/// the references, and not yet the lists.
 #[test]
 fn reference_repair_asks_all_holders_in_every_consistency_mode() {
     for mode in [Consistency::Consistent, Consistency::Degraded, Consistency::Dangerous] {

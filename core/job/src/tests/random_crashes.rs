@@ -15,7 +15,8 @@ enum NodeAction {
     Drop(usize),
     /// A job begins.
     Job(Job),
-    /// One task takes this many steps. `choice` selects which of its pending effects completes first.
+    /// One task takes this many steps. `choice` selects which of its pending effects completes
+    /// first.
     Steps { task: usize, steps: usize, choice: usize },
     /// Minutes pass.
     Pass(u64),
@@ -162,7 +163,8 @@ impl RandomRun {
     /// Crashes the tasks, runs the jobs, and asserts that only the needed rows and blocks are left.
     fn finish(mut self) {
         self.crash();
-        // An interrupted pass may end with a pause, so that a whole pass follows. `Orphans` has two passes: unlinks and search.
+        // An interrupted pass may end with a pause, so that a whole pass follows. `Orphans` has two
+        // passes: unlinks and search.
         for job in [Job::Intents, Job::Orphans, Job::Orphans] {
             let outcome = self.host.run(job);
             assert_matches!(outcome, JobOutcome::Done | JobOutcome::Paused);
@@ -174,7 +176,8 @@ impl RandomRun {
         let listed = self.host.store.rows(Table::BlockList);
         let listed: BTreeSet<VersionId> =
             listed.map(|(key, _)| VersionId::from_slice(&key[2..18]).unwrap()).collect();
-        // A crash may follow a writer's final commit. Then its data stays, although it is not acknowledged.
+        // A crash may follow a writer's final commit. Then its data stays, although it is not
+        // acknowledged.
         let extra: BTreeSet<VersionId> = listed.difference(&wanted).copied().collect();
         assert!(listed.is_superset(&wanted) && extra.is_subset(&self.interrupted), "{extra:?}");
         let rows = self.host.store.rows(Table::BlockRef).map(|(key, _)| key.split_at(32));

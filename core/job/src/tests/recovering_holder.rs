@@ -1,4 +1,5 @@
-//! Requests while a partition moves to a node that is recovering, and so cannot rule out later rows.
+//! Requests while a partition moves to a node that is recovering, and so cannot rule out later
+//! rows.
 
 use mews_base::id::BucketId;
 use mews_cluster::quorum::LatestWrite;

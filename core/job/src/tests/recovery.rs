@@ -153,7 +153,8 @@ fn cleanup_after_a_drop_on_a_lost_node_keeps_the_references_of_the_present_holde
     }
 }
 
-/// The other side of a fork had missed the object that names the data, and took it for that of a failed upload.
+/// The other side of a fork had missed the object that names the data, and took it for that of a
+/// failed upload.
 #[test]
 fn data_that_a_lost_node_has_dropped_stays_on_the_present_holders() {
     let mut cluster = cluster_after_return();
@@ -231,8 +232,9 @@ fn last_of_three_copies_is_reported_as_stale() {
     assert_eq!((left.copies, left.stale), (vec![0, 256, 0, 0], 256));
 }
 
-/// Three of four nodes are lost: one half of the partitions has a copy left, the other half none. What is left is read at once, moves
-/// to where the new layout wants it, and the rest is empty and takes writes.
+/// Three of four nodes are lost: one half of the partitions has a copy left, the other half none.
+/// What is left is read at once, moves to where the new layout wants it, and the rest is empty and
+/// takes writes.
 #[test]
 fn layout_recovery_keeps_surviving_partitions_and_empties_lost_ones() {
     let old = paired_layout();

@@ -99,7 +99,8 @@ fn replaced_data_disk_is_detected_and_refilled() {
     cluster.hosts[1].assert_blocks_sound();
 }
 
-/// Without another copy, the blocks stay missing; they are known, and not looked for again each minute.
+/// Without another copy, the blocks stay missing; they are known, and not looked for again each
+/// minute.
 #[test]
 fn unfetchable_blocks_do_not_repeat_the_full_check() {
     let blocks: Vec<Payload> = (0..40).map(test_block).collect();
@@ -163,7 +164,8 @@ fn reference_repair_drops_only_orphaned_references() {
     }
 }
 
-/// A write was interrupted between a block's reference and its list row. Dropping the data only follows the list.
+/// A write was interrupted between a block's reference and its list row. Dropping the data only
+/// follows the list.
 #[test]
 fn reference_repair_drops_references_of_interrupted_write() {
     let mut cluster = fully_replicated(3);
@@ -327,7 +329,8 @@ fn repairs_drop_orphaned_data_and_uploads() {
     assert_eq!(cluster.hosts[0].count(Table::Part), 0);
 }
 
-/// The only node that knew the object has lost its database, and with it the work that the object's replacement had left.
+/// The only node that knew the object has lost its database, and with it the work that the object's
+/// replacement had left.
 #[test]
 fn a_manifest_without_an_object_is_dropped() {
     let mut cluster = fully_replicated(3);

@@ -94,8 +94,8 @@ fn complete_request(key: &str, id: &str, number: u8, tag: &str) -> Req {
     Req::new("POST", &format!("{key}?uploadId={id}")).body(body)
 }
 
-/// Crashes the request from `prepare` after each of its effects, runs the jobs, and checks for garbage.
-/// The objects in `kept` must stay readable.
+/// Crashes the request from `prepare` after each of its effects, runs the jobs, and checks for
+/// garbage. The objects in `kept` must stay readable.
 fn crash_at_every_effect(prepare: impl Fn(&mut Host) -> Req, kept: &[(&str, u8, usize)]) {
     for steps in 0.. {
         let mut host = Host::new();

@@ -1,4 +1,5 @@
-//! A former holder restores a deleted object, whose references have tombstones on the present holders.
+//! A former holder restores a deleted object, whose references have tombstones on the present
+//! holders.
 
 use mews_store::digest::{FULL_COPY_TABLES, SHARDED_TABLES};
 

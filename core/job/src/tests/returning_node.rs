@@ -1,5 +1,6 @@
-//! A node returns with old rows: it had no role for a while, or its database was restored from a copy.
-//! Deleted rows stay deleted, and rows that may be the only copy are held back for the operator.
+//! A node returns with old rows: it had no role for a while, or its database was restored from a
+//! copy. Deleted rows stay deleted, and rows that may be the only copy are held back for the
+//! operator.
 
 use std::assert_matches;
 
@@ -18,7 +19,8 @@ use crate::repair::Repair;
 
 const DAY: Duration = Duration::from_hours(24);
 
-/// Three nodes with an object that has been there for long, and that have compared their rows since.
+/// Three nodes with an object that has been there for long, and that have compared their rows
+/// since.
 pub(super) fn cluster_with_old_object() -> Cluster {
     let mut cluster = three_replicas();
     cluster.apply_on_replicas([data_ops(5), vec![object_op(1, blocks_content(5))]].concat());
@@ -99,7 +101,8 @@ fn an_unacknowledged_completion_does_not_replace_an_acknowledged_one() {
     }
 }
 
-/// Node 3 holds the object's partition instead of node 2, which still holds others. Later, node 2 gets it back.
+/// Node 3 holds the object's partition instead of node 2, which still holds others. Later, node 2
+/// gets it back.
 fn lending_layouts() -> [Layout; 2] {
     let here = usize::from(shard_position().0 >> 8);
     let lent = |partition| if partition == here { vec![0, 1, 3] } else { vec![0, 1, 2] };
@@ -287,8 +290,8 @@ fn object_written_by_skipped_nodes_is_held_back() {
     cluster.assert_rows(Table::Inline, 1);
 }
 
-/// Node 0 was cut off, and the operator went on with it alone. Nodes 1 and 2 went on, too. They get a role again before anybody has decided
-/// about the rows that only they have.
+/// Node 0 was cut off, and the operator went on with it alone. Nodes 1 and 2 went on, too. They get
+/// a role again before anybody has decided about the rows that only they have.
 #[test]
 fn writes_of_skipped_quorum_are_held_back_when_it_rejoins() {
     let mut cluster = cluster_with_old_object();
@@ -314,7 +317,8 @@ fn writes_of_skipped_quorum_are_held_back_when_it_rejoins() {
     cluster.assert_rows(Table::Object, 2);
 }
 
-/// The others have lost their databases meanwhile. That they lack a row does not show that it was deleted.
+/// The others have lost their databases meanwhile. That they lack a row does not show that it was
+/// deleted.
 fn return_with_the_only_copy() -> Cluster {
     let mut cluster = cluster_with_old_object();
     for at in [0, 1] {
@@ -408,7 +412,8 @@ fn object_from_before_forced_layout_is_held_back() {
     }
 }
 
-/// Two replicas lose their databases at once, and the third is away. What they had in common is lost, until a copy is put back.
+/// Two replicas lose their databases at once, and the third is away. What they had in common is
+/// lost, until a copy is put back.
 #[test]
 fn object_lost_by_other_replicas_is_held_back() {
     let mut cluster = cluster_with_old_object();
@@ -472,8 +477,8 @@ pub(super) fn inline_object_op(name: &[u8], made: Timestamp) -> Op {
 
 const MINUTE: Duration = Duration::from_mins(1);
 
-/// Node 0 was away for two hours. It is back, and the others have compared their rows with it, but it has not fetched yet what was
-/// written meanwhile.
+/// Node 0 was away for two hours. It is back, and the others have compared their rows with it, but
+/// it has not fetched yet what was written meanwhile.
 fn rejoin_without_sync(cluster: &mut Cluster) {
     cluster.down.insert(0);
     let row = inline_object_op(b"other", cluster.now.wall);
@@ -532,8 +537,8 @@ fn object_written_with_slow_clock_survives_recovery() {
     cluster.assert_rows(Table::Object, 2);
 }
 
-/// Nodes 0 and 1 were holders, have forgotten their rows after the second layout, and are holders again by the third. They have not
-/// fetched the rows of the second one yet.
+/// Nodes 0 and 1 were holders, have forgotten their rows after the second layout, and are holders
+/// again by the third. They have not fetched the rows of the second one yet.
 #[test]
 fn a_replica_that_has_offloaded_an_object_does_not_prove_its_deletion() {
     let mut cluster = cluster_with_old_object();
@@ -552,7 +557,8 @@ fn a_replica_that_has_offloaded_an_object_does_not_prove_its_deletion() {
     assert_eq!(cluster.hosts[2].count(Table::Object), 1);
 }
 
-/// One of four nodes leaves, and the three others take over its share: an ordinary change, in which each of them gets new rows.
+/// One of four nodes leaves, and the three others take over its share: an ordinary change, in which
+/// each of them gets new rows.
 #[test]
 #[ignore = "left to .ci/run"]
 fn a_layout_change_ends_if_every_node_gains_partitions() {

@@ -8,7 +8,8 @@ use crate::variables::{Variable, adopt_shared_values, set, share_value};
 #[test]
 fn a_node_adopts_a_missed_value_unless_its_own_is_newer() {
     let mut host = bare_host(1);
-    // A value for all nodes arrives, with its age in seconds. Without an age, it is set for this node.
+    // A value for all nodes arrives, with its age in seconds. Without an age, it is set for this
+    // node.
     for (value, age, expected) in [
         ("fast", Some(60), Pace::Fast),
         ("idle", None, Pace::Idle),

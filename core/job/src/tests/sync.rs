@@ -164,8 +164,8 @@ fn sync_pulls_many_rows_in_pages() {
     assert_eq!(cluster.traffic.rows, 3000);
 }
 
-/// Three nodes that hash 2,000 rows within the time of a question, and a position of 5,000. Two nodes have 20 rows that the third
-/// lacks.
+/// Three nodes that hash 2,000 rows within the time of a question, and a position of 5,000. Two
+/// nodes have 20 rows that the third lacks.
 fn large_slow_cluster() -> Cluster {
     let mut cluster = three_replicas();
     let objects = |rest: fn(u64) -> bool| -> Vec<Op> {
@@ -318,7 +318,8 @@ fn two_wiped_nodes_recover_without_deadlock() {
 fn recovering_node_does_not_count_towards_sync_quorum() {
     let mut cluster =
         cluster_with_wiped_node(&[layout_held_by(1, &[0, 1, 2]), layout_held_by(2, &[2, 3, 4])]);
-    // The node with the row is down. Of the other former holders, one has missed the write and one is wiped.
+    // The node with the row is down. Of the other former holders, one has missed the write and one
+    // is wiped.
     cluster.down.insert(1);
     assert_eq!(cluster.run(3, Job::Sync), JobOutcome::Failed);
     cluster.down.clear();
@@ -382,7 +383,8 @@ fn undecodable_row_does_not_block_sync_of_others() {
     assert_eq!(cluster.hosts[0].count(Table::Upload), 0);
 }
 
-/// Each position takes several round trips. Sequential pulls would delay a layout change by minutes.
+/// Each position takes several round trips. Sequential pulls would delay a layout change by
+/// minutes.
 #[test]
 fn small_positions_are_synced_concurrently() {
     let mut cluster = cluster_with_layouts(&[layout_held_by(1, &[0, 1])]);

@@ -98,7 +98,8 @@ fn miss_scattered_deletions(shards: u16, objects: u64) -> Cluster {
     cluster
 }
 
-/// The round trips in sequence that the second node needs to catch up, beyond those of a sync between equal nodes.
+/// The round trips in sequence that the second node needs to catch up, beyond those of a sync
+/// between equal nodes.
 fn count_round_trips(cluster: &mut Cluster) -> u64 {
     let [differing, equal] = [(); 2].map(|()| {
         let mut sync = cluster.begin_job(1, Job::Sync);

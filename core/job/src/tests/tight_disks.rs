@@ -1,4 +1,5 @@
-//! Daily holds under pressure: which blocks and snapshot files a tight disk takes, and which it leaves.
+//! Daily holds under pressure: which blocks and snapshot files a tight disk takes, and which it
+//! leaves.
 
 use mews_cluster::{node::gossip::HoldSummary, problem::code};
 use mews_core::testing::{CommitFault, YEAR};
@@ -21,7 +22,8 @@ const DAY: Duration = Duration::from_hours(24);
 
 const BLOCKS_PER_OBJECT: u64 = 20;
 
-/// The IDs fall as the numbers rise, so that only the time can put the deletions in the order of their numbers.
+/// The IDs fall as the numbers rise, so that only the time can put the deletions in the order of
+/// their numbers.
 pub(super) fn data_id(object: u8) -> VersionId {
     VersionId::new(Stamp::from_wall(Timestamp(1)), [u8::MAX - object; 8])
 }

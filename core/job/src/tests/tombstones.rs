@@ -1,4 +1,5 @@
-//! Deleted rows stay deleted on all replicas. Their tombstones are collected once every replica has them.
+//! Deleted rows stay deleted on all replicas. Their tombstones are collected once every replica has
+//! them.
 
 use std::assert_matches;
 
@@ -99,8 +100,8 @@ fn returning_replica_does_not_revive_deleted_object() {
     cluster.assert_empty();
 }
 
-/// A node returns, and a peer reads its old row. Before the peer merges that row, the node gets the tombstone,
-/// and all replicas collect it.
+/// A node returns, and a peer reads its old row. Before the peer merges that row, the node gets the
+/// tombstone, and all replicas collect it.
 #[test]
 fn row_in_flight_does_not_revive_after_tombstone_collection() {
     let mut cluster = three_replicas();
@@ -121,7 +122,8 @@ fn row_in_flight_does_not_revive_after_tombstone_collection() {
     cluster.assert_empty();
 }
 
-/// Of six nodes, each three hold some positions. Their tombstones are not collected one group after the other.
+/// Of six nodes, each three hold some positions. Their tombstones are not collected one group after
+/// the other.
 #[test]
 fn tombstones_of_different_holders_are_collected_concurrently() {
     let mut cluster =
@@ -144,8 +146,8 @@ fn tombstones_of_different_holders_are_collected_concurrently() {
     assert_eq!(cluster.traffic.max_in_flight, 3);
 }
 
-/// The clock of one node is days ahead. If the others believed it, nothing would delete the old row of a node that has
-/// been away since this morning.
+/// The clock of one node is days ahead. If the others believed it, nothing would delete the old row
+/// of a node that has been away since this morning.
 #[test]
 fn one_wrong_clock_collects_no_tombstone_early() {
     let mut cluster = three_replicas();

@@ -10,7 +10,8 @@ pub(super) const PRIMARY: [usize; 2] = [0, 1];
 pub(super) const SITE: [usize; 2] = [2, 3];
 pub(super) const ALL: [usize; 4] = [0, 1, 2, 3];
 
-/// Each node of the other site has half of the partitions, so most objects have their row on one and blocks on both.
+/// Each node of the other site has half of the partitions, so most objects have their row on one
+/// and blocks on both.
 pub(super) fn two_sites_layout() -> Layout {
     let mut layout = build_layout(1, 4, |partition| vec![0, 1, 2 + partition % 2]);
     SITE.iter().for_each(|at| layout.roles.get_mut(&node_id(*at)).unwrap().zone = "b".to_owned());
@@ -53,7 +54,8 @@ pub(super) trait TwoSites {
     /// `None` unless the other site serves the whole object.
     fn read_at_site(&mut self, key: &str) -> Option<Vec<u8>>;
     fn set_primary_up(&mut self, is_up: bool);
-    /// The steps of `mews layout recover`. The objects are first restored while both layouts are in force.
+    /// The steps of `mews layout recover`. The objects are first restored while both layouts are in
+    /// force.
     fn lose_primary(&mut self);
     fn ask_site(&mut self, request: KeepRequest);
     fn count_kept(&self, nodes: &[usize], prefix: &[u8]) -> usize;

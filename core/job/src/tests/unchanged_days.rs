@@ -1,4 +1,5 @@
-//! Days without a changed replicated row: they make no snapshot, unless the last one is worse than a new one.
+//! Days without a changed replicated row: they make no snapshot, unless the last one is worse than
+//! a new one.
 
 use mews_cluster::effect::SnapshotId;
 use mews_core::testing::{START, YEAR};

@@ -31,7 +31,8 @@ fn change_disk(host: &mut Host) -> HoldSummary {
     pass_minute(host)
 }
 
-/// Flows see nothing that jobs remember, because the host's jobs are from another build of this crate.
+/// Flows see nothing that jobs remember, because the host's jobs are from another build of this
+/// crate.
 fn read_stored_gap(host: &mut Host) -> Option<Timestamp> {
     host.run_flow(|cx| async move { read_removed_until(&cx).await.unwrap() })
 }

@@ -137,7 +137,8 @@ fn abort_cleanup_waits_for_all_holders() {
     cluster.assert_rows(Table::BlockList, 2);
 }
 
-/// A part that is sent again replaces the first; whether the object is made of the first is up to the completion.
+/// A part that is sent again replaces the first; whether the object is made of the first is up to
+/// the completion.
 fn replace_part(cluster: &mut Cluster) {
     cluster.apply_on_replicas(part_ops());
     let again = merge_op(key::part(shard_position(), test_id(3), 1), &two_byte_part(7));

@@ -1,4 +1,5 @@
-//! Cleanup of uploads on several replicas, when the rows of a completion arrive late, partly, or never.
+//! Cleanup of uploads on several replicas, when the rows of a completion arrive late, partly, or
+//! never.
 
 use mews_store::table::{
     access::BucketRow,
@@ -54,7 +55,8 @@ fn done_intent() -> Op {
     intent_op(shard_position(), test_id(UPLOAD_ID), IntentRow::Done)
 }
 
-/// With a round trip for each deleted bucket, the job would never end in a store with thousands of them.
+/// With a round trip for each deleted bucket, the job would never end in a store with thousands of
+/// them.
 #[test]
 fn deleted_buckets_cause_no_peer_requests_in_upload_cleanup() {
     let mut cluster = three_replicas();
@@ -87,7 +89,8 @@ fn late_completion_row_without_other_rows_is_collected() {
 fn a_completion_whose_object_is_lost_drops_its_parts() {
     let mut cluster = three_replicas();
     cluster.apply_on_replicas(uploaded_part_ops(5));
-    // The only node with the manifest has lost its disk. The others have only the closed upload and its intent.
+    // The only node with the manifest has lost its disk. The others have only the closed upload and
+    // its intent.
     cluster.apply_on_replicas(vec![close_upload_op(Some("e")), done_intent()]);
     cluster.run_jobs_for_days();
     cluster.assert_empty();
@@ -107,7 +110,8 @@ fn replaced_part_is_dropped_if_its_object_is_lost() {
 fn parts_referenced_on_one_replica_are_kept() {
     let mut cluster = three_replicas();
     cluster.apply_on_replicas([uploaded_part_ops(5), uploaded_part_ops(6)].concat());
-    // Completed on one replica alone, which does not answer at first. The others have heard that it is closed.
+    // Completed on one replica alone, which does not answer at first. The others have heard that it
+    // is closed.
     cluster.hosts[2].apply_ops(vec![manifest_op(6), close_upload_op(Some("e")), done_intent()]);
     cluster.apply_on_replicas(vec![close_upload_op(Some("e"))]);
     cluster.down.insert(2);
@@ -137,8 +141,9 @@ fn completion_rows(at: u64, slot: Option<VersionSlot>) -> Vec<(Vec<u8>, ObjectRo
     [(current, row)].into_iter().chain(version).collect()
 }
 
-/// Node 2 answers reads late, and can write nothing. It misses the deletion, at the time 20, of an upload that was completed at
-/// the time 10. It may also have the only row of a second completion. Returns whether node 0 drops the data.
+/// Node 2 answers reads late, and can write nothing. It misses the deletion, at the time 20, of an
+/// upload that was completed at the time 10. It may also have the only row of a second completion.
+/// Returns whether node 0 drops the data.
 fn is_dropped_beside_sick_holder(
     slot: Option<VersionSlot>,
     second_completion: Option<u64>,

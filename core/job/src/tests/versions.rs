@@ -51,7 +51,8 @@ fn an_interrupted_deletion_of_an_old_delete_marker_is_completed() {
     }
 }
 
-/// A completion that reached one node seems to have failed, and is repeated. Each makes a version of the same parts.
+/// A completion that reached one node seems to have failed, and is repeated. Each makes a version
+/// of the same parts.
 #[test]
 fn upload_data_is_kept_while_any_version_references_it() {
     let mut cluster = Cluster::replicated(3);

@@ -1,4 +1,5 @@
-//! Each doubt keeps the data of the deletions that wait for it, and only for as long as the doubt lasts.
+//! Each doubt keeps the data of the deletions that wait for it, and only for as long as the doubt
+//! lasts.
 
 use std::assert_matches;
 
@@ -103,7 +104,8 @@ pub(super) fn count_live_references(cluster: &Cluster) -> usize {
     rows.filter(|row| row.is_live()).count()
 }
 
-/// `rows` have two references, which `work` on node 0 drops. It must wait for a doubt on that node, and for one on another holder.
+/// `rows` have two references, which `work` on node 0 drops. It must wait for a doubt on that node,
+/// and for one on another holder.
 fn assert_data_waits(doubt: Doubt, rows: &[Op], work: impl Fn(&mut Cluster)) {
     for at in [0, 2] {
         let mut cluster = three_replicas();
@@ -298,7 +300,8 @@ fn abandoned_write_and_hand_over_do_not_wait_for_each_other() {
 /// The node that stores another partition, and has restored a database from an earlier cluster.
 const RESTORED: usize = 3;
 
-/// `rows` have two references, which `work` on node 0 drops. It must wait while the restored node has `stray_row`.
+/// `rows` have two references, which `work` on node 0 drops. It must wait while the restored node
+/// has `stray_row`.
 fn assert_data_waits_for_restored_node(rows: Vec<Op>, stray_row: Op, work: impl Fn(&mut Cluster)) {
     let layout = build_layout(1, 4, |at| vec![0, 1, if at == 0 { RESTORED } else { 2 }]);
     let mut cluster = cluster_with_layouts(&[layout]);

@@ -52,7 +52,8 @@ pub(super) async fn extend_gap(
     }
 }
 
-/// Removes expired records, and corrects misdated ones. Returns the oldest date that remains, or the present time.
+/// Removes expired records, and corrects misdated ones. Returns the oldest date that remains, or
+/// the present time.
 pub(super) async fn expire_gaps(cx: &Cx, times: Times) -> Result<Timestamp, PeerError> {
     let table = Table::Meta;
     let mut oldest = times.now;
@@ -75,7 +76,8 @@ pub(super) async fn expire_gaps(cx: &Cx, times: Times) -> Result<Timestamp, Peer
     Ok(oldest)
 }
 
-/// Replaces a damaged row of the trash by a gap. Without its switch or its state, the job restarts the complete period.
+/// Replaces a damaged row of the trash by a gap. Without its switch or its state, the job restarts
+/// the complete period.
 pub(crate) async fn remove_damaged_row(cx: &Cx, row_key: &[u8]) -> Result<(), PeerError> {
     if let Some(Owner::Bucket(bucket)) = entry::parse_owner(row_key) {
         extend_gap(cx, bucket, cx.view().corrected_time(cx.now()).date()).await?;

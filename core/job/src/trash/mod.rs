@@ -1,5 +1,6 @@
-//! The job `trash`: switches the hooks of [`mews_store::trash`], records since when they have missed nothing, and starts a
-//! sweep when entries have expired or lack room. A run without any change writes nothing.
+//! The job `trash`: switches the hooks of [`mews_store::trash`], records since when they have
+//! missed nothing, and starts a sweep when entries have expired or lack room. A run without any
+//! change writes nothing.
 
 mod budget;
 mod gaps;
@@ -50,10 +51,12 @@ const ADDED_ROW: MetaRow<u64> = MetaRow::new(MetaKey::TrashAdded);
 /// A row may reach a node this much later than its stamp says.
 const ARRIVAL_DELAY_MAX: Duration = Duration::from_hours(1);
 
-/// Entries may outlast their lifetime by this part of it, three hours by default. So expiry needs few sweeps.
+/// Entries may outlast their lifetime by this part of it, three hours by default. So expiry needs
+/// few sweeps.
 const GRACE_DIVISOR: u32 = 32;
 
-/// The rows in a read or a commit. An entry may have a payload, and a full disk takes only small transactions.
+/// The rows in a read or a commit. An entry may have a payload, and a full disk takes only small
+/// transactions.
 const PAGE_ENTRIES: usize = 128;
 
 /// The rows of this node's trash, for the status.
@@ -120,8 +123,9 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     }
 }
 
-/// Rests after the page that began at `began`. Breaks at the end of the time slice, and as soon as a layout change waits for
-/// this run: the node would abort the run only seconds later, and its sweep would have to begin again.
+/// Rests after the page that began at `began`. Breaks at the end of the time slice, and as soon as
+/// a layout change waits for this run: the node would abort the run only seconds later, and its
+/// sweep would have to begin again.
 async fn rest_or_pause(cx: &Cx, slice: TimeSlice, began: Instant) -> ControlFlow<()> {
     yield_to_requests(cx, WorkKind::Backlog, began, 1).await;
     let list_versions = |view: &View| (view.ring.version(), view.ring.read_version());
@@ -208,8 +212,8 @@ async fn adapt_switch(cx: &Cx, before: TrashSwitch) -> Result<TrashSwitch, PeerE
     Ok(TrashSwitch { budget, keeps_from, ..before })
 }
 
-/// Switches the hooks on. After damage to the switch, entries of an unknown weight remain, so a sweep counts them first.
-/// Returns `None` if that sweep has paused.
+/// Switches the hooks on. After damage to the switch, entries of an unknown weight remain, so a
+/// sweep counts them first. Returns `None` if that sweep has paused.
 async fn create_switch(
     cx: &Cx,
     lifetime: Duration,

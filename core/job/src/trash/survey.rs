@@ -1,7 +1,9 @@
-//! Chooses the entries to evict. The trash has no index by bucket and date, which would cost each write another row.
+//! Chooses the entries to evict. The trash has no index by bucket and date, which would cost each
+//! write another row.
 //!
-//! A [`Survey`] takes 3 MiB however many entries there are, plus 40 bytes for each bucket. [`DataUsers`] takes about 32 bytes for
-//! each large object or part. Its entries weigh at least 15 times as much, so the budget bounds that memory.
+//! A [`Survey`] takes 3 MiB however many entries there are, plus 40 bytes for each bucket.
+//! [`DataUsers`] takes about 32 bytes for each large object or part. Its entries weigh at least 15
+//! times as much, so the budget bounds that memory.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +18,12 @@ use super::budget::{compute_target, lacks_room};
 /// A survey merges its groups after this many further entries.
 const MERGE_INTERVAL: usize = 1 << 15;
 
-/// A merged group has at most this fraction of all weight. Each merge can move a cutoff by one group, which adds up to less
-/// than 1 % for the largest trash.
+/// A merged group has at most this fraction of all weight. Each merge can move a cutoff by one
+/// group, which adds up to less than 1 % for the largest trash.
 const GROUP_DIVISOR: u64 = 1 << 13;
 
-/// The bucket that an entry counts for. `None` for a block list or a manifest that no entry names, as after an aborted upload.
+/// The bucket that an entry counts for. `None` for a block list or a manifest that no entry names,
+/// as after an aborted upload.
 pub(super) type Account = Option<BucketId>;
 
 /// For each account that loses entries, the date of the last one.
@@ -44,13 +47,15 @@ pub(super) struct DataUsers {
     bucket_indexes: BTreeMap<BucketId, u32>,
 }
 
-/// Two IDs collide in fewer than one of ten million full sweeps. Both then share the fate of the newer object.
+/// Two IDs collide in fewer than one of ten million full sweeps. Both then share the fate of the
+/// newer object.
 fn shorten_id(data: VersionId) -> u64 {
     u64::from_le_bytes(*blake3::hash(&data.0).as_bytes().first_chunk().expect("32 bytes"))
 }
 
 impl DataUsers {
-    /// The account of an entry, and its date there. A block list or a manifest shares the fate of its object.
+    /// The account of an entry, and its date there. A block list or a manifest shares the fate of
+    /// its object.
     pub(super) fn find_account(&self, owner: Owner, date: Timestamp) -> (Account, Timestamp) {
         match owner {
             Owner::Bucket(bucket) => (Some(bucket), date),
@@ -104,7 +109,8 @@ impl Survey {
         }
     }
 
-    /// Merges by weight. With periods of a fixed length, a whole burst of deletions would be evicted at once.
+    /// Merges by weight. With periods of a fixed length, a whole burst of deletions would be
+    /// evicted at once.
     fn merge_groups(&mut self) {
         let weight_max = sum_weights(&self.groups) / GROUP_DIVISOR;
         self.groups.sort_unstable();
@@ -119,7 +125,8 @@ impl Survey {
         self.merged_count = self.groups.len();
     }
 
-    /// Makes room if it is lacking. Entries without a bucket go first, then the oldest of the largest buckets.
+    /// Makes room if it is lacking. Entries without a bucket go first, then the oldest of the
+    /// largest buckets.
     pub(super) fn choose_cutoffs(mut self, budget: u64) -> Cutoffs {
         let mut cutoffs = Cutoffs::new();
         if !lacks_room(sum_weights(&self.groups), budget) {

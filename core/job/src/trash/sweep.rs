@@ -1,7 +1,8 @@
-//! A sweep removes expired, evicted and damaged entries, corrects misdated ones, and counts the rest. If room is lacking, it
-//! first reads all entries to choose the evictions.
+//! A sweep removes expired, evicted and damaged entries, corrects misdated ones, and counts the
+//! rest. If room is lacking, it first reads all entries to choose the evictions.
 //!
-//! A sweep may take several runs of the job. Its state is only in memory, because a new sweep can always begin again.
+//! A sweep may take several runs of the job. Its state is only in memory, because a new sweep can
+//! always begin again.
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, node::control, task::Cx};
@@ -32,7 +33,8 @@ pub(super) struct Remains {
 pub(super) struct Sweep {
     /// The weight that the hooks had added when the sweep began. `None` without a sound switch.
     pub added_before: Option<u64>,
-    /// The horizon when the sweep began. A later one would expire block lists whose objects the sweep has already kept.
+    /// The horizon when the sweep began. A later one would expire block lists whose objects the
+    /// sweep has already kept.
     horizon: Timestamp,
     /// The first key of the next page.
     next: Vec<u8>,
@@ -56,7 +58,8 @@ impl Sweep {
         }
     }
 
-    /// Works for one time slice. Returns `None` if the sweep has paused; the node then remembers it for the next run.
+    /// Works for one time slice. Returns `None` if the sweep has paused; the node then remembers it
+    /// for the next run.
     pub(super) async fn advance(
         mut self,
         cx: &Cx,

@@ -1,5 +1,5 @@
-//! Values that were set for all nodes. Each is a setting of the cluster, so anti-entropy brings it to a node that was off.
-//! A node adopts it unless its own value is newer.
+//! Values that were set for all nodes. Each is a setting of the cluster, so anti-entropy brings it
+//! to a node that was off. A node adopts it unless its own value is newer.
 
 use mews_base::time::{Stamp, Timestamp};
 use mews_cluster::{effect::PeerError, task::Cx};

@@ -12,7 +12,8 @@ const CHECK_INTERVAL: Duration = Duration::from_mins(55);
 #[derive(Clone, Debug, Default)]
 struct NextCheck(Instant);
 
-/// The first check waits for the first sync, because an outdated row would cause a false warning until the next check.
+/// The first check waits for the first sync, because an outdated row would cause a false warning
+/// until the next check.
 pub(super) async fn check_if_due(cx: &Cx) {
     let NextCheck(due) = cx.ask(control::Recall::<NextCheck>::default()).await;
     if cx.now().mono < due || !cx.ask(control::HasCurrentRows).await {

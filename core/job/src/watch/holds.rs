@@ -1,7 +1,8 @@
 //! Ends the holds of daily snapshots, and decides how far back the status promises an undo.
 //!
-//! **Invariant:** the status stops offering a snapshot before its hold expires. So the job `watch` first reports the summary
-//! of a [`HoldReview`], and then removes the rows of the ended holds. After a crash in between, the review is repeated.
+//! **Invariant:** the status stops offering a snapshot before its hold expires. So the job `watch`
+//! first reports the summary of a [`HoldReview`], and then removes the rows of the ended holds.
+//! After a crash in between, the review is repeated.
 use mews_base::time::Timestamp;
 use mews_cluster::{
     effect::PeerError,
@@ -24,7 +25,8 @@ use crate::{
     trash,
 };
 
-/// The status rounds the moving start of the trash's window to this, because each change causes gossip.
+/// The status rounds the moving start of the trash's window to this, because each change causes
+/// gossip.
 const WINDOW_STEP_MILLIS: u64 = 3_600_000;
 
 /// A hold that lasts, as the status sees it.
@@ -39,7 +41,8 @@ struct LastingHold {
     is_lost: bool,
 }
 
-/// The summary of these holds, which are oldest first. `layout_version` is the version of the newest layout.
+/// The summary of these holds, which are oldest first. `layout_version` is the version of the
+/// newest layout.
 fn summarize_holds(holds: &[LastingHold], layout_version: u64, now: Timestamp) -> HoldSummary {
     let mut summary = HoldSummary::default();
     let mut shortened_until = None;
@@ -47,7 +50,8 @@ fn summarize_holds(holds: &[LastingHold], layout_version: u64, now: Timestamp) -
         summary.bytes = summary.bytes.saturating_add(hold.daily.bytes);
         shortened_until = shortened_until.max(hold.daily.shortened_until);
         if hold.is_lost {
-            // The promise begins after this snapshot, because the earlier ones lack the objects that were new in it.
+            // The promise begins after this snapshot, because the earlier ones lack the objects
+            // that were new in it.
             summary.since = None;
         }
         if hold.is_lost || !hold.has_file {
@@ -103,7 +107,8 @@ pub(crate) async fn review_holds(
     }
     let own = list_own(cx, SnapshotKind::Daily).await?;
     let newest_complete = holds.iter().rposition(|hold| is_complete(&own, hold.at)).unwrap_or(0);
-    // Read the stored time, because the view does not know of a jump of the clock in the first run after a start.
+    // Read the stored time, because the view does not know of a jump of the clock in the first run
+    // after a start.
     let clock = assess_clock(cx).await?;
     let PauseReview { stopped_at, pause } = review_pause(cx, clock, findings).await?;
     let corrected_time = view.corrected_time(cx.now());
@@ -144,7 +149,8 @@ pub(crate) async fn review_holds(
     summary.pause = pause;
     add_trash(cx, &mut summary, now).await?;
     for lost in lasting.iter().filter(|hold| hold.is_lost) {
-        // The trash has skipped the rows of the lost snapshot, so its promise begins with the next snapshot.
+        // The trash has skipped the rows of the lost snapshot, so its promise begins with the next
+        // snapshot.
         summary.trash_since = match (summary.trash_since, lost.daily.replaced_at) {
             (Some(since), Some(replaced_at)) => Some(since.max(replaced_at.min(now))),
             (None, _) | (_, None) => None,
@@ -153,7 +159,8 @@ pub(crate) async fn review_holds(
     if cx.ask(control::MeasureShortage).await.bytes > 0 {
         summary.is_yielding = true;
         if !has_waiting_blocks(cx).await? {
-            // The disk is tight without any held block, so the blocks of the next deletion would yield at once.
+            // The disk is tight without any held block, so the blocks of the next deletion would
+            // yield at once.
             summary.since = None;
             summary.trash_since = None;
         }

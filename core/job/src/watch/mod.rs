@@ -1,7 +1,9 @@
-//! The job `watch` reports what the status needs to know about this node's data: known loss, unreadable versions and snapshots,
-//! held rows, the encryption keys in use, expiring access keys, faulty policies, and a jump of the clock.
+//! The job `watch` reports what the status needs to know about this node's data: known loss,
+//! unreadable versions and snapshots, held rows, the encryption keys in use, expiring access keys,
+//! faulty policies, and a jump of the clock.
 //!
-//! It is the only job that runs every few seconds from the start, so it also has five duties that must not wait:
+//! It is the only job that runs every few seconds from the start, so it also has five duties that
+//! must not wait:
 //!
 //! * It stores the errors of the disks, and the mark of a ban.
 //! * It adopts the values of variables that were set for all nodes.

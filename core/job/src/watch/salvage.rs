@@ -1,4 +1,5 @@
-//! Follows a [salvage](mews_store::redb::salvage) that has lost rows, until they are back or their loss is confirmed.
+//! Follows a [salvage](mews_store::redb::salvage) that has lost rows, until they are back or their
+//! loss is confirmed.
 
 use mews_base::{date, id::BucketId, shell, time::Timestamp};
 use mews_cluster::{effect::PeerError, task::Cx};

@@ -46,8 +46,8 @@ pub(crate) struct PolicyContext<'a> {
     pub(crate) sender: Option<&'a str>,
     /// The tags of the object before the request.
     pub(crate) existing_tags: KnownTags<'a>,
-    /// The tags in the document of PutObjectTagging, or those that a copy takes over. `Unread` as long as any
-    /// document is.
+    /// The tags in the document of PutObjectTagging, or those that a copy takes over. `Unread` as
+    /// long as any document is.
     pub(crate) body_tags: KnownTags<'a>,
     pub(crate) budget: &'a Budget,
 }
@@ -109,7 +109,8 @@ impl RequestValues for PolicyContext<'_> {
             ConditionKey::ListParameter("prefix") if self.key_as_prefix.is_some() => {
                 one(self.key_as_prefix.map(str::to_owned))
             }
-            // Parameters and fields without a meaning for the operation could be made up to fulfil a condition.
+            // Parameters and fields without a meaning for the operation could be made up to fulfil
+            // a condition.
             ConditionKey::ListParameter(name)
                 if self.op.is_listing() && self.op == self.request.op =>
             {
@@ -187,7 +188,8 @@ impl PolicyContext<'_> {
         }
     }
 
-    /// A presigned URL does not sign the body by default. With Signature V4, its parameter has precedence.
+    /// A presigned URL does not sign the body by default. With Signature V4, its parameter has
+    /// precedence.
     fn find_payload_hash(&self) -> Option<String> {
         const NAME: &str = "x-amz-content-sha256";
         let query = &self.request.query;

@@ -12,7 +12,8 @@ use crate::{
 /// Parses a policy, and judges a request by it, with and without a signature.
 ///
 /// # Panics
-/// If the policy is public after its public statements were removed, or if their removal lifts a denial.
+/// If the policy is public after its public statements were removed, or if their removal lifts a
+/// denial.
 pub fn check_policy(document: &str, request: &Request, config: &Config) {
     let Ok(original) = BucketPolicy::parse(document, |_| true) else { return };
     let private = policy::remove_public_statements(document).expect("it was parsed");

@@ -46,7 +46,8 @@ impl MissingGrant {
 }
 
 impl AccessCheck<'_> {
-    /// Only for a request that the key's permissions do not allow. The sender's signature is verified.
+    /// Only for a request that the key's permissions do not allow. The sender's signature is
+    /// verified.
     pub(crate) fn find_missing_grant(&self, sender: &str) -> Refusal {
         let granted = self.collect_permissions();
         let mut permissions = Permissions::default();
@@ -92,7 +93,8 @@ impl AccessCheck<'_> {
     }
 }
 
-/// For `mews`, a key's local alias or a name in the form of an ID may mean another bucket, and `help` is an option.
+/// For `mews`, a key's local alias or a name in the form of an ID may mean another bucket, and
+/// `help` is an option.
 pub(crate) fn name_for_commands(bucket: &ResolvedBucket) -> String {
     let name = &bucket.name;
     let is_global = bucket.row.aliases.get(name).is_some_and(|alias| alias.value);

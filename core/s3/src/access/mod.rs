@@ -1,4 +1,5 @@
-//! Access control: the permission that each operation needs, and AccessDenied for requests without it.
+//! Access control: the permission that each operation needs, and AccessDenied for requests without
+//! it.
 
 pub(crate) mod context;
 mod denial;
@@ -44,14 +45,16 @@ pub enum AccessGrant {
     /// The request is not authorised yet.
     Nothing,
     Everything,
-    /// Depends on the ACL of the object, or on a policy condition about its tags or the request's document.
+    /// Depends on the ACL of the object, or on a policy condition about its tags or the request's
+    /// document.
     ByObject,
     /// Any read that the bucket policy does not deny: a website is public.
     Website,
 }
 
-/// A request's access to a bucket, or to an object in it. The order of decisions: a denial by the bucket's policy, the
-/// permission of the access key, what the policy allows, then ACLs and the public prefixes of the bucket.
+/// A request's access to a bucket, or to an object in it. The order of decisions: a denial by the
+/// bucket's policy, the permission of the access key, what the policy allows, then ACLs and the
+/// public prefixes of the bucket.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AccessCheck<'a> {
     pub(super) view: &'a View,
@@ -86,7 +89,8 @@ impl AccessCheck<'_> {
             .map_err(|decision| self.denied_error(decision, KnownTags::Unread, document))
     }
 
-    /// Fails with the policy's decision. Allowed requests ask too, and must not pay for an explanation.
+    /// Fails with the policy's decision. Allowed requests ask too, and must not pay for an
+    /// explanation.
     fn decide_access(&self, document: KnownTags<'_>) -> Result<AccessGrant, Decision> {
         let is_per_key = self.bucket.row.policy.value.is_some() || !self.bucket.prefixes.is_empty();
         if is_per_key && self.op == Operation::DeleteObjects {
@@ -108,8 +112,8 @@ impl AccessCheck<'_> {
         }
     }
 
-    /// Decides once the object was found or not, unless this is decided already. `document` has the tags in the body of
-    /// the request.
+    /// Decides once the object was found or not, unless this is decided already. `document` has the
+    /// tags in the body of the request.
     pub(super) fn check_object(
         &self,
         found: Result<StoredObject, S3Error>,
@@ -149,7 +153,8 @@ impl AccessCheck<'_> {
         }
     }
 
-    /// Authorizes one key of DeleteObjects. A condition in its entry reveals more than the object's existence.
+    /// Authorizes one key of DeleteObjects. A condition in its entry reveals more than the object's
+    /// existence.
     pub(super) fn check_deletion(
         &self,
         key: &str,
@@ -172,8 +177,9 @@ impl AccessCheck<'_> {
         Ok(())
     }
 
-    /// Fails if a change of the ACL or the tags of an object may let others read it, and the sender may not read it
-    /// itself. A policy can allow the change by its own action, and an owner could set such a policy.
+    /// Fails if a change of the ACL or the tags of an object may let others read it, and the sender
+    /// may not read it itself. A policy can allow the change by its own action, and an owner could
+    /// set such a policy.
     pub(super) fn check_may_share(
         &self,
         before: &MutableAttrs,
@@ -225,7 +231,8 @@ impl AccessCheck<'_> {
         }
     }
 
-    /// Whether the request names a version that may be noncurrent. Without versioning, the null version is current.
+    /// Whether the request names a version that may be noncurrent. Without versioning, the null
+    /// version is current.
     fn names_version(&self) -> bool {
         self.version.is_some_and(|version| {
             version != Version::Null || self.bucket.row.new_version_slot().is_some()
@@ -247,7 +254,8 @@ impl AccessCheck<'_> {
             && (permissions.read || !self.has_revealing_condition())
     }
 
-    /// The permissions for the bucket, and those for each prefix that covers the object or the listing.
+    /// The permissions for the bucket, and those for each prefix that covers the object or the
+    /// listing.
     fn collect_permissions(&self) -> Permissions {
         let covering = self.list_covering_prefixes();
         covering.fold(self.bucket.permissions, |all, (_, more)| all.union(*more))
@@ -260,8 +268,8 @@ impl AccessCheck<'_> {
         self.bucket.prefixes.iter().filter(move |(prefix, _)| text.starts_with(prefix.as_bytes()))
     }
 
-    /// Whether the response to a write or a deletion reveals the entity tag, size or date of the object. Then it needs
-    /// read permission, too.
+    /// Whether the response to a write or a deletion reveals the entity tag, size or date of the
+    /// object. Then it needs read permission, too.
     fn has_revealing_condition(&self) -> bool {
         let head = &self.request.head;
         let names_etag = |name| head.get_all(name).any(|value| value != b"*");
@@ -277,13 +285,15 @@ impl AccessCheck<'_> {
         }
     }
 
-    /// Whether the sender may list with the object's key as the prefix, and so learn whether it exists.
+    /// Whether the sender may list with the object's key as the prefix, and so learn whether it
+    /// exists.
     fn may_list(&self) -> bool {
         let listing = AccessCheck { op: Operation::ListObjects, version: None, ..*self };
         listing.decide_access(KnownTags::Unread) == Ok(AccessGrant::Everything)
     }
 
-    /// Whether the policy of the bucket allows this action, which has no operation of its own, to the sender.
+    /// Whether the policy of the bucket allows this action, which has no operation of its own, to
+    /// the sender.
     pub(super) fn policy_grants(&self, action: &'static str) -> bool {
         let tags = KnownTags::Read(None);
         self.sender.is_some() && self.evaluate_actions(&[action], tags, tags) == Decision::Allow
@@ -297,7 +307,8 @@ impl AccessCheck<'_> {
     /// The combined decision for all actions of the request.
     fn evaluate_policy(&self, existing: KnownTags<'_>, document: KnownTags<'_>) -> Decision {
         let decision = self.evaluate_actions(&self.list_actions(), existing, document);
-        // Without versioning, the null version is the object itself. So a denial for objects counts, too.
+        // Without versioning, the null version is the object itself. So a denial for objects
+        // counts, too.
         if self.version.is_some() && !self.names_version() {
             let object = AccessCheck { version: None, ..*self };
             let object_decision =
@@ -419,7 +430,8 @@ pub fn may_be_anonymous(op: Operation) -> bool {
     !needs_key && !is_policy_operation(op)
 }
 
-/// Checks whether a request may run its operation on the bucket. `key` is that of its signature, if any.
+/// Checks whether a request may run its operation on the bucket. `key` is that of its signature, if
+/// any.
 pub(super) fn authorize_request(
     view: &View,
     now: Timestamp,
@@ -487,8 +499,8 @@ fn check_unsigned(
     Ok(())
 }
 
-/// Refuses `response-*` parameters in an unsigned request. Otherwise, the author of a link could choose the response
-/// headers of a store that others trust.
+/// Refuses `response-*` parameters in an unsigned request. Otherwise, the author of a link could
+/// choose the response headers of a store that others trust.
 fn check_response_overrides(request: &Request) -> Result<(), S3Error> {
     match request.query.iter().find(|(name, _)| name.starts_with("response-")) {
         Some((name, _)) => Err(S3Error::invalid_request(format!(
@@ -515,8 +527,8 @@ pub(crate) const OWNER_HEADER: &str = "x-amz-expected-bucket-owner";
 /// No access key has a longer ID.
 pub(crate) const KEY_ID_MAX: usize = 128;
 
-/// Fails if this header of the request expects another owner of the bucket. An owner is an access key, or for unsigned
-/// requests the bucket itself. Responses show both.
+/// Fails if this header of the request expects another owner of the bucket. An owner is an access
+/// key, or for unsigned requests the bucket itself. Responses show both.
 pub(crate) async fn check_owner(
     cx: &Cx,
     (request, header): (&Request, &str),

@@ -1,4 +1,5 @@
-//! Access without a key permission: by the ACLs of a bucket and its objects, and by its public prefixes.
+//! Access without a key permission: by the ACLs of a bucket and its objects, and by its public
+//! prefixes.
 
 use mews_domain::bucket::public::{effective_acl, has_acls, is_restricted};
 use mews_store::table::public::Acl;
@@ -53,7 +54,8 @@ pub(super) fn find_public_grant(access: &AccessCheck<'_>) -> Option<AccessGrant>
     let op = access.op;
     let row = &access.bucket.row;
     let is_signed = access.sender.is_some();
-    // Bucket settings cover current versions only. An older one may have been deleted or replaced on purpose.
+    // Bucket settings cover current versions only. An older one may have been deleted or replaced
+    // on purpose.
     let is_current = !access.names_version();
     if is_object_read(op) {
         let public = row.public_read.value.as_ref().filter(|_| is_current && !is_restricted(row));

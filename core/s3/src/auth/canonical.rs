@@ -104,7 +104,8 @@ pub(crate) fn string_to_sign(date: &str, scope: &CredentialScope, canonical: &st
     text
 }
 
-/// Each thread caches recent keys, because deriving one takes longer than everything else about a signature.
+/// Each thread caches recent keys, because deriving one takes longer than everything else about a
+/// signature.
 pub(crate) fn signing_key(secret: &str, scope: &CredentialScope) -> hmac::Key {
     type KeyCache = RecentCache<(String, CredentialScope), hmac::Key>;
     thread_local! {
@@ -168,8 +169,9 @@ fn push_query<'a>(out: &mut String, pairs: impl Iterator<Item = (&'a str, &'a st
     }
 }
 
-/// Appends a header value without surrounding blanks and with inner blanks collapsed. Bytes that are not UTF-8 cannot
-/// have been signed as text: they become U+FFFD, and the signature does not match.
+/// Appends a header value without surrounding blanks and with inner blanks collapsed. Bytes that
+/// are not UTF-8 cannot have been signed as text: they become U+FFFD, and the signature does not
+/// match.
 fn push_header_value(out: &mut String, raw: &[u8]) {
     // Without branches, many bytes are compared at a time.
     let has_blank = raw.iter().fold(false, |found, byte| found | (*byte <= b' '));

@@ -1,5 +1,5 @@
-//! The signature chain of an `aws-chunked` body. Each signature covers the previous one, and the first covers that of
-//! the request head.
+//! The signature chain of an `aws-chunked` body. Each signature covers the previous one, and the
+//! first covers that of the request head.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/sigv4-streaming.html>
 

@@ -88,7 +88,8 @@ fn list_possible_hosts(request: &Request, received: &str, config: &Config) -> Ve
     hosts.into_iter().flatten().map(str::to_owned).collect()
 }
 
-/// By default, nginx adds no header. But many of its releases forward over HTTP/1.0, which S3 clients do not use.
+/// By default, nginx adds no header. But many of its releases forward over HTTP/1.0, which S3
+/// clients do not use.
 fn find_proxy_sign(head: &RequestHead) -> Option<&'static str> {
     if head.is_proxied() || head.get("x-forwarded-host").is_some() {
         Some("it has a proxy's headers")

@@ -1,7 +1,9 @@
-//! Authentication with Signature Version 4 or 2, in the `Authorization` header or in a presigned URL.
+//! Authentication with Signature Version 4 or 2, in the `Authorization` header or in a presigned
+//! URL.
 //!
-//! It takes two steps, because the secret must be looked up in between: [`parse_claim`] parses the signature's fields and
-//! checks all that needs no secret; [`SignatureClaim::verify`] checks the signature.
+//! It takes two steps, because the secret must be looked up in between: [`parse_claim`] parses the
+//! signature's fields and checks all that needs no secret; [`SignatureClaim::verify`] checks the
+//! signature.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-authenticating-requests.html>
 
@@ -179,7 +181,8 @@ pub fn parse_claim(
     }
 }
 
-/// Whether a request has no authentication fields at all. A request with any of them needs a valid signature.
+/// Whether a request has no authentication fields at all. A request with any of them needs a valid
+/// signature.
 pub fn is_unsigned(request: &Request) -> bool {
     if let Some(form) = &request.form {
         return form.field("policy").is_none();
@@ -208,7 +211,8 @@ impl SignatureClaim {
         &self.key_id
     }
 
-    /// Verifies the signature with the key's secret, in constant time. `request` must be the one of the claim.
+    /// Verifies the signature with the key's secret, in constant time. `request` must be the one of
+    /// the claim.
     pub fn verify(&self, secret: &str, request: &Request) -> Result<VerifiedRequest, S3Error> {
         let chain = match &self.proof {
             SignatureProof::V4 { date, scope, signed, signature } => {
@@ -335,7 +339,8 @@ impl VerifiedRequest {
     }
 }
 
-/// Parses `KEY/20130524/us-east-1/s3/aws4_request` from the right, because a key ID may contain slashes.
+/// Parses `KEY/20130524/us-east-1/s3/aws4_request` from the right, because a key ID may contain
+/// slashes.
 fn parse_credential(
     text: &str,
     config: &Config,
@@ -383,8 +388,8 @@ fn parse_credential(
     Ok(Credential { key_id: key_id.to_owned(), scope })
 }
 
-/// Parses the list of signed headers, in the given order. It must contain `host` and all `x-amz-*` fields sent, except
-/// `x-amz-content-sha256`, which the canonical request always contains.
+/// Parses the list of signed headers, in the given order. It must contain `host` and all `x-amz-*`
+/// fields sent, except `x-amz-content-sha256`, which the canonical request always contains.
 fn parse_signed_headers<'a>(
     list: &'a str,
     request: &Request,

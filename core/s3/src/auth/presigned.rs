@@ -119,8 +119,8 @@ fn check_validity_period(
     Ok(())
 }
 
-/// Returns the payload mode and its value in the canonical request. An unsigned header cannot contribute to the
-/// canonical request, but still tells how the body is framed.
+/// Returns the payload mode and its value in the canonical request. An unsigned header cannot
+/// contribute to the canonical request, but still tells how the body is framed.
 fn read_payload_mode(request: &Request, signed: &[&str]) -> Result<(PayloadMode, String), S3Error> {
     const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
     if let Some(value) = request.query.get_any_case("X-Amz-Content-Sha256") {

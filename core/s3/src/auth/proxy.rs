@@ -2,8 +2,9 @@
 
 use crate::request::Request;
 
-/// Headers that proxies rewrite, with the values that clients sign. The AWS SDK for Go signs `Accept-Encoding`, which
-/// Cloudflare replaces, and nginx answers `Expect` itself. No operation depends on them.
+/// Headers that proxies rewrite, with the values that clients sign. The AWS SDK for Go signs
+/// `Accept-Encoding`, which Cloudflare replaces, and nginx answers `Expect` itself. No operation
+/// depends on them.
 const REWRITTEN_HEADERS: [(&str, &[&str]); 2] =
     [("accept-encoding", &["identity", "gzip"]), ("expect", &["100-continue"])];
 
@@ -20,7 +21,8 @@ pub(super) fn restore_requests(canonical: &str) -> Vec<String> {
     requests.split_off(1)
 }
 
-/// The canonical request with another value of a header. `None` if the header is not signed, or has this value.
+/// The canonical request with another value of a header. `None` if the header is not signed, or has
+/// this value.
 pub(super) fn restore_header(canonical: &str, name: &str, value: &str) -> Option<String> {
     let (before, rest) = canonical.split_once(&format!("\n{name}:"))?;
     let (received, after) = rest.split_once('\n')?;

@@ -1,4 +1,5 @@
-//! Signature Version 2 in a presigned URL or in the `Authorization` header. Some clients still use it for stores other than AWS.
+//! Signature Version 2 in a presigned URL or in the `Authorization` header. Some clients still use
+//! it for stores other than AWS.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/RESTAuthentication.html>
 
@@ -13,7 +14,8 @@ use crate::{
     request::{Request, is_subresource},
 };
 
-/// The query parameters that are part of the signed resource, beside those that select an operation.
+/// The query parameters that are part of the signed resource, beside those that select an
+/// operation.
 const SIGNED_PARAMETERS: &[&str] = &[
     "partNumber",
     "response-cache-control",
@@ -88,7 +90,8 @@ fn build_claim(
     };
     check_separators(request)?;
     let text = string_to_sign(request, time, true);
-    // Most signers end the path of a bucket with a slash, whatever the URL is. The others sign it as it is sent.
+    // Most signers end the path of a bucket with a slash, whatever the URL is. The others sign it
+    // as it is sent.
     let variant = request.key.is_none().then(|| string_to_sign(request, time, false));
     let signature = signature.to_owned();
     Ok(SignatureClaim {
@@ -102,8 +105,8 @@ fn is_signed_parameter(name: &str) -> bool {
     SIGNED_PARAMETERS.contains(&name) || is_subresource(name)
 }
 
-/// The string to sign does not escape its separators. So the holder of a URL could hide a signed field in the name or
-/// the value of another one.
+/// The string to sign does not escape its separators. So the holder of a URL could hide a signed
+/// field in the name or the value of another one.
 fn check_separators(request: &Request) -> Result<(), S3Error> {
     let hides_field = |(name, value): &(&str, &str)| {
         if is_signed_parameter(name) {

@@ -1,4 +1,5 @@
-//! The `aws-chunked` framing: chunks with a size and, if signed, a signature, and in some modes a trailer.
+//! The `aws-chunked` framing: chunks with a size and, if signed, a signature, and in some modes a
+//! trailer.
 //!
 //! ```text
 //! 10000;chunk-signature=<64 hex>\r\n   (the extension only where chunks are signed)
@@ -9,7 +10,8 @@
 //! \r\n
 //! ```
 //!
-//! <https://docs.aws.amazon.com/AmazonS3/latest/API/sigv4-streaming.html> and `sigv4-streaming-trailers.html` beside it.
+//! <https://docs.aws.amazon.com/AmazonS3/latest/API/sigv4-streaming.html> and
+//! `sigv4-streaming-trailers.html` beside it.
 
 use bytes::BytesMut;
 use mews_base::checksum::Algorithm;
@@ -20,11 +22,12 @@ use crate::{
     body::{BodyError, HashingSink},
 };
 
-/// The maximum length of a line. A chunk's head has 98 bytes, and a trailer field with a SHA-512 in Base64 about 110.
+/// The maximum length of a line. A chunk's head has 98 bytes, and a trailer field with a SHA-512 in
+/// Base64 about 110.
 const LINE_MAX: usize = 1024;
 
-/// The maximum number of trailer lines, including blank ones: a checksum, its signature, and blank lines that some
-/// clients add.
+/// The maximum number of trailer lines, including blank ones: a checksum, its signature, and blank
+/// lines that some clients add.
 const TRAILER_LINES_MAX: u32 = 16;
 
 #[derive(Debug)]
@@ -46,7 +49,8 @@ enum ChunkState {
     DataEnd { cr: bool },
     /// In the trailer, after this many lines.
     Trailer(u32),
-    /// After the last chunk of a body without trailer, with this many bytes of the final line end read.
+    /// After the last chunk of a body without trailer, with this many bytes of the final line end
+    /// read.
     FinalCrlf(usize),
 }
 
@@ -160,7 +164,8 @@ impl ChunkedDecoder {
     /// Checks that the body is complete.
     pub(super) fn finish(&mut self) -> Result<(), BodyError> {
         match self.state {
-            // Some clients omit the last line end. The empty last chunk is signed and marks the end anyway.
+            // Some clients omit the last line end. The empty last chunk is signed and marks the end
+            // anyway.
             ChunkState::FinalCrlf(0 | 2) => Ok(()),
             ChunkState::Trailer(_) if self.line.is_empty() => {
                 if self.trailer.announced.is_some() && self.trailer.value.is_none() {
@@ -241,8 +246,9 @@ impl ChunkedDecoder {
         }
     }
 
-    /// Parses a line of the trailer. Clients use different line ends and extra blank lines. Both are harmless, because
-    /// the trailer extends to the end of the body and every other line is checked.
+    /// Parses a line of the trailer. Clients use different line ends and extra blank lines. Both
+    /// are harmless, because the trailer extends to the end of the body and every other line is
+    /// checked.
     fn parse_trailer_line(&mut self, line: &[u8]) -> Result<(), BodyError> {
         let line = line.trim_ascii();
         if line.is_empty() {

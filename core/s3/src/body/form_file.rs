@@ -4,12 +4,14 @@ use bytes::{Buf, BytesMut};
 
 use super::{BodyError, HashingSink};
 
-/// Decodes the part of a `multipart/form-data` body that begins with the content of the file. Ignores what follows it.
+/// Decodes the part of a `multipart/form-data` body that begins with the content of the file.
+/// Ignores what follows it.
 #[derive(Debug)]
 pub(super) struct FormFileDecoder {
     delimiter: Vec<u8>,
     len_max: u64,
-    /// Bytes that are not passed on yet. Only those after the scanned ones may belong to a delimiter.
+    /// Bytes that are not passed on yet. Only those after the scanned ones may belong to a
+    /// delimiter.
     buffer: BytesMut,
     scanned: usize,
     has_ended: bool,
@@ -22,8 +24,8 @@ impl FormFileDecoder {
         Self { delimiter, len_max, buffer: BytesMut::new(), scanned: 0, has_ended: false }
     }
 
-    /// Outputs at most `raw.len()` bytes, because `out` has no more room. The buffered rest is shorter than the
-    /// delimiter, so it is flushed while the delimiter arrives.
+    /// Outputs at most `raw.len()` bytes, because `out` has no more room. The buffered rest is
+    /// shorter than the delimiter, so it is flushed while the delimiter arrives.
     pub(super) fn push(
         &mut self,
         raw: &[u8],

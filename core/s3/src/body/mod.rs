@@ -1,8 +1,9 @@
-//! Decodes request bodies: `aws-chunked` framing, signatures of chunks and trailers, digests. Pure: the shell pushes
-//! bytes through it and stores the output.
+//! Decodes request bodies: `aws-chunked` framing, signatures of chunks and trailers, digests. Pure:
+//! the shell pushes bytes through it and stores the output.
 //!
-//! Bytes are passed on before the signature or checksum that covers them arrives, so that none must be held back. This
-//! is safe because no part of a body takes effect before [`BodyDecoder::finish`] returns its [`BodySummary`].
+//! Bytes are passed on before the signature or checksum that covers them arrives, so that none must
+//! be held back. This is safe because no part of a body takes effect before [`BodyDecoder::finish`]
+//! returns its [`BodySummary`].
 
 mod chunked;
 mod form_file;
@@ -83,7 +84,8 @@ struct HashingSink {
 }
 
 impl S3BodyDecoder {
-    /// For the authenticated request of a body without signature and checksum. `len` is its length, if known.
+    /// For the authenticated request of a body without signature and checksum. `len` is its length,
+    /// if known.
     pub fn plain(len: Option<u64>) -> Self {
         Self {
             framing: BodyFraming::Plain,
@@ -107,8 +109,8 @@ impl S3BodyDecoder {
         Self { is_authenticated: false, ..self }
     }
 
-    /// Computes an additional checksum if the client sends none. Call it before the first [`push`](Self::push). Fails
-    /// if the client sends a checksum of another algorithm.
+    /// Computes an additional checksum if the client sends none. Call it before the first
+    /// [`push`](Self::push). Fails if the client sends a checksum of another algorithm.
     pub fn require_checksum(&mut self, algorithm: Algorithm) -> Result<(), S3Error> {
         match &self.sink.hasher {
             Some(hasher) if hasher.algorithm() == algorithm => Ok(()),
@@ -127,7 +129,8 @@ impl S3BodyDecoder {
         }
     }
 
-    /// Encrypts the decoded bytes. The digests stay those of the plain bytes, but for the entity tag.
+    /// Encrypts the decoded bytes. The digests stay those of the plain bytes, but for the entity
+    /// tag.
     pub(super) fn encrypt(&mut self, seal: &Encryptor) {
         self.seal = Some((seal.clone(), seal.cipher()));
     }

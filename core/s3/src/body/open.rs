@@ -209,9 +209,9 @@ pub(crate) fn has_binding_length(request: &Request) -> bool {
     request.form.is_none() && (request.head.body_len.is_some() || is_aws_chunked(request))
 }
 
-/// Returns the declared length, which is required. HTTP gives a request without framing an empty body. It is refused,
-/// because a client or proxy that loses the body also loses its length, and the PUT would empty the object.
-/// A digest of the empty body proves that nothing was lost.
+/// Returns the declared length, which is required. HTTP gives a request without framing an empty
+/// body. It is refused, because a client or proxy that loses the body also loses its length, and
+/// the PUT would empty the object. A digest of the empty body proves that nothing was lost.
 pub(crate) fn check_length(request: &Request) -> Result<u64, S3Error> {
     if request.form.is_some() {
         // Fields of any length may follow the file, so the form's length does not give the file's.

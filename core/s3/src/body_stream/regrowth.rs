@@ -1,12 +1,14 @@
-//! The length of the loads of a download that has shrunk: its share of the memory, and more once its client is fast.
+//! The length of the loads of a download that has shrunk: its share of the memory, and more once
+//! its client is fast.
 
 use std::time::Duration;
 
 /// The kernel and TLS take up to this many bytes at once, however slow the client is.
 const BUFFERED_BYTES_MAX: usize = 192 << 10;
 
-/// A client with 8 Mbit/s counts as fast even if its loads are faster, as those from the page cache always are. For a slower
-/// client, the kernel's buffer bridges a load from a hard disk or another home.
+/// A client with 8 Mbit/s counts as fast even if its loads are faster, as those from the page cache
+/// always are. For a slower client, the kernel's buffer bridges a load from a hard disk or another
+/// home.
 const FAST_MICROS_PER_BYTE: u64 = 1;
 
 #[derive(Debug, Default)]

@@ -66,7 +66,8 @@ pub async fn create_bucket(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> 
     let signer = call.signer();
     if let Some(bucket) = &call.bucket {
         let is_local_alias = signer.key.resolve_local_alias(bucket_name) == Some(bucket.id);
-        // A key that may not create buckets must not become an owner if the bucket has just been deleted.
+        // A key that may not create buckets must not become an owner if the bucket has just been
+        // deleted.
         if is_local_alias || !signer.key.create_bucket.value {
             return handle_name_taken(cx, call, Some(bucket.id), settings).await;
         }
@@ -113,7 +114,8 @@ fn parse_configuration(document: &[u8]) -> Result<CreateBucketXml, S3Error> {
     Ok(parsed)
 }
 
-/// The `LocationConstraint` of the request, which GetBucketLocation returns. Clients sign for this region afterwards.
+/// The `LocationConstraint` of the request, which GetBucketLocation returns. Clients sign for this
+/// region afterwards.
 fn parse_location(
     cx: &Cx,
     call: &S3Call,
@@ -148,7 +150,8 @@ fn is_aws_region(region: &str) -> bool {
         && number.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Succeeds for an owner, who may be retrying, and for a writer: many applications create their bucket at each start.
+/// Succeeds for an owner, who may be retrying, and for a writer: many applications create their
+/// bucket at each start.
 async fn handle_name_taken(
     cx: &Cx,
     call: &S3Call,
@@ -193,7 +196,8 @@ async fn is_signed_by_writer(cx: &Cx, call: &S3Call, id: BucketId) -> Result<boo
     Ok(key.as_ref().is_some_and(may_write))
 }
 
-/// The message for a requested setting that the bucket lacks. After a success, the client would rely on that setting.
+/// The message for a requested setting that the bucket lacks. After a success, the client would
+/// rely on that setting.
 async fn describe_missing_setting(
     cx: &Cx,
     id: BucketId,

@@ -1,4 +1,5 @@
-//! The documents of bucket settings without a cluster: `mews import` previews a refusal, and backups store them.
+//! The documents of bucket settings without a cluster: `mews import` previews a refusal, and
+//! backups store them.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,8 @@ use crate::{
 /// The maximum size of a bucket policy.
 pub const POLICY_SIZE_MAX: usize = SIZE_MAX;
 
-/// The XML document that a GET returns after a PUT of this one. `parameter` selects the setting, as in a query.
+/// The XML document that a GET returns after a PUT of this one. `parameter` selects the setting, as
+/// in a query.
 ///
 /// # Errors
 /// The reason for which the PUT is refused.
@@ -66,7 +68,8 @@ fn reprint_setting<S: Setting>(document: &str) -> Result<String, String> {
     printed.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).map_err(|error| error.message)
 }
 
-/// Checks a policy for a bucket with these names. Returns whether it needs the option `trusted_proxies`.
+/// Checks a policy for a bucket with these names. Returns whether it needs the option
+/// `trusted_proxies`.
 ///
 /// # Errors
 /// The reason for which every cluster refuses it, except for its size.
@@ -75,8 +78,8 @@ pub fn check_policy(document: &str, names: &[String]) -> Result<bool, PolicyErro
     Ok(policy.needs_trusted_proxies())
 }
 
-/// The settings that a bucket has, by their query parameters, each as its GET returns it. `acl` is the name of a canned
-/// ACL. `setting_rows` has the bucket's rows by their names.
+/// The settings that a bucket has, by their query parameters, each as its GET returns it. `acl` is
+/// the name of a canned ACL. `setting_rows` has the bucket's rows by their names.
 ///
 /// # Errors
 /// If a document cannot be printed.

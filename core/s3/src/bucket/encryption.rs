@@ -102,8 +102,8 @@ pub(super) fn print_encryption(row: &BucketRow) -> Result<Option<Bytes>, S3Error
     xml::to_xml(ROOT, &EncryptionXml { rule }).map(Some)
 }
 
-/// A document may set the default encryption, the blocked types, or both. The other part stays, so that a block of
-/// SSE-C does not turn encryption off.
+/// A document may set the default encryption, the blocked types, or both. The other part stays, so
+/// that a block of SSE-C does not turn encryption off.
 pub(crate) async fn put_bucket_encryption(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let EncryptionXml { rule } = xml::parse_strict(&call.read_document(cx).await?, ROOT)?;
     let blocked = rule.blocked_encryption_types.as_ref();

@@ -1,6 +1,7 @@
 //! GetBucketLifecycleConfiguration, PutBucketLifecycleConfiguration, DeleteBucketLifecycle.
 //!
-//! Beyond the documents of AWS, this accepts those that MinIO and Garage accept or return, where their meaning is clear.
+//! Beyond the documents of AWS, this accepts those that MinIO and Garage accept or return, where
+//! their meaning is clear.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketLifecycleConfiguration.html>
 
@@ -25,7 +26,8 @@ const ROOT: &str = "LifecycleConfiguration";
 
 pub const RULES_MAX: usize = 1000;
 
-/// The elements of one filter. An object has at most ten tags, so a filter with more matches nothing.
+/// The elements of one filter. An object has at most ten tags, so a filter with more matches
+/// nothing.
 const FILTER_MAX: usize = 16;
 
 /// The elements of all filters. Each upload evaluates them.
@@ -129,7 +131,8 @@ impl Setting for BucketLifecycle {
     type Row = BucketRow;
     const UNSET_ERROR: Option<(Code, &str)> =
         Some((Code::NoSuchLifecycleConfiguration, "The lifecycle configuration does not exist"));
-    // Terraform waits until the configuration has this default. Without transitions, it has no effect.
+    // Terraform waits until the configuration has this default. Without transitions, it has no
+    // effect.
     const RESPONSE_HEADER: Option<(&str, &str)> =
         Some(("x-amz-transition-default-minimum-object-size", "all_storage_classes_128K"));
 
@@ -228,7 +231,8 @@ impl LifecycleRuleXml {
         };
         let has_filter = self.filter.is_some();
         let filter = self.filter.map(|filter| filter.parse(false)).transpose()?.unwrap_or_default();
-        // Without both, the rule covers the whole bucket. Beside the other one, an empty one says nothing.
+        // Without both, the rule covers the whole bucket. Beside the other one, an empty one says
+        // nothing.
         let prefix = self.prefix.filter(|prefix| !(has_filter && prefix.is_empty()));
         if prefix.is_some() && !filter.is_empty() {
             return Err(xml::malformed_error("a rule cannot have both Filter and Prefix"));

@@ -254,7 +254,8 @@ impl From<&NotificationRule> for EventRuleXml {
     }
 }
 
-/// Only the operator can add webhooks. Each new one gets a test event, unless it was written for MinIO, which sends none.
+/// Only the operator can add webhooks. Each new one gets a test event, unless it was written for
+/// MinIO, which sends none.
 pub(crate) async fn put_bucket_notification_configuration(
     cx: &Cx,
     call: &S3Call,

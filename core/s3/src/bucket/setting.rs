@@ -98,7 +98,8 @@ impl SettingsRow for SettingRow {
     }
 }
 
-/// Reads a setting from a majority of the nodes. The client may want to change it, and this node's copy may lag behind.
+/// Reads a setting from a majority of the nodes. The client may want to change it, and this node's
+/// copy may lag behind.
 pub async fn get<S: Setting>(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let bucket = call.bucket();
     let row = quorum::get_confirmed_row(cx, &S::Row::key(bucket, S::NAME)).await?;
@@ -111,7 +112,8 @@ pub async fn get<S: Setting>(cx: &Cx, call: &S3Call) -> Result<Response, S3Error
     add_revision(call, value, Ok(add_setting_header::<S>(Response::xml(200, S::to_xml(value)?))))
 }
 
-/// Tells `mews` and the console the revision of the value that they read. S3 clients get the headers of AWS.
+/// Tells `mews` and the console the revision of the value that they read. S3 clients get the
+/// headers of AWS.
 pub(super) fn add_revision(
     call: &S3Call,
     value: &impl Serialize,
@@ -127,7 +129,8 @@ pub(super) fn add_revision(
     }
 }
 
-/// Refuses to replace a value that the sender has not read. An equal value passes, because it may be the request's own write.
+/// Refuses to replace a value that the sender has not read. An equal value passes, because it may
+/// be the request's own write.
 pub(super) fn check_revision<T: PartialEq + Serialize>(
     call: &S3Call,
     stored: &T,
@@ -196,7 +199,8 @@ pub(super) async fn store_setting<S: Setting>(
         let date = if S::GUARDS_WRITES { row.change_time(now) } else { now };
         let field = S::field_mut(row);
         check_revision(call, &field.value, &value)?;
-        // A concurrent request that has replaced this value counts as the later one. Otherwise, they would undo each other.
+        // A concurrent request that has replaced this value counts as the later one. Otherwise,
+        // they would undo each other.
         let is_replaced = written_at.is_some_and(|written_at| field.at > written_at);
         // A revision that still matches shows that the edit is missing, whatever came in between.
         if !is_replaced || call.request.header(IF_REVISION_HEADER).is_some() {
@@ -213,8 +217,8 @@ pub(super) async fn store_setting<S: Setting>(
     Ok(())
 }
 
-/// The ID of the rule with this number in a document. A missing one is derived from both, so that the same document
-/// always gets the same IDs.
+/// The ID of the rule with this number in a document. A missing one is derived from both, so that
+/// the same document always gets the same IDs.
 pub(super) fn rule_id(sent: Option<&str>, document: &[u8], number: u64) -> String {
     let derive = || hex::encode(&Hash::of(&[&number.to_be_bytes(), document].concat()).0[..8]);
     sent.filter(|id| !id.is_empty()).map_or_else(derive, str::to_owned)

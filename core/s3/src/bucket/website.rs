@@ -2,8 +2,9 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketWebsite.html>
 //!
-//! As an extension to AWS, a rule may have the code 200 or 404, which serves another object without a redirect. Of the
-//! codes that AWS accepts, 304 and 305 are refused, and so are conditions on 5xx.
+//! As an extension to AWS, a rule may have the code 200 or 404, which serves another object without
+//! a redirect. Of the codes that AWS accepts, 304 and 305 are refused, and so are conditions on
+//! 5xx.
 
 use bytes::Bytes;
 use mews_domain::website::{self, RedirectTarget, WebsiteError, WebsiteRule};

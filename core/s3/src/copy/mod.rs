@@ -1,5 +1,6 @@
-//! Copies within the store. Blocks are content-addressed and reference-counted, so a copy is a new list of references
-//! to the same blocks. It costs as much as its metadata, unless the request needs a digest of the bytes.
+//! Copies within the store. Blocks are content-addressed and reference-counted, so a copy is a new
+//! list of references to the same blocks. It costs as much as its metadata, unless the request
+//! needs a digest of the bytes.
 
 pub mod conditions;
 pub mod object;

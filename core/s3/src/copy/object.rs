@@ -1,8 +1,9 @@
 //! CopyObject: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CopyObject.html>
 //!
-//! The copy keeps the source's entity tag, because its bytes are the same and are not read. It also keeps the checksum. In
-//! place of a composite one, it has one of the whole object, because the copy has no parts. This follows from those of
-//! the parts if they are CRCs. Otherwise, and for a checksum requested by algorithm, the whole source is read.
+//! The copy keeps the source's entity tag, because its bytes are the same and are not read. It also
+//! keeps the checksum. In place of a composite one, it has one of the whole object, because the
+//! copy has no parts. This follows from those of the parts if they are CRCs. Otherwise, and for a
+//! checksum requested by algorithm, the whole source is read.
 
 use bytes::Bytes;
 use mews_base::{
@@ -135,14 +136,16 @@ impl CopyOptions {
         headers
     }
 
-    /// The algorithm of a checksum that must be computed, because the source has no full-object checksum of it.
+    /// The algorithm of a checksum that must be computed, because the source has no full-object
+    /// checksum of it.
     fn algorithm_to_compute(&self, source: &Meta) -> Option<Algorithm> {
         let has = full_object_checksum(source).map(|checksum| checksum.algorithm);
         self.algorithm.filter(|wanted| has != Some(*wanted))
     }
 }
 
-/// Whether `x-amz-metadata-directive` or `x-amz-tagging-directive` replaces the source's values instead of copying them.
+/// Whether `x-amz-metadata-directive` or `x-amz-tagging-directive` replaces the source's values
+/// instead of copying them.
 fn replaces(request: &Request, subject: &str) -> Result<bool, S3Error> {
     let name = format!("x-amz-{subject}-directive");
     match request.header(&name) {
@@ -253,8 +256,8 @@ async fn try_copy(
     };
     let digests = DigestOptions { md5: recode.is_needed(), checksum: compute };
     let (written, new) = match (&stored.row.content, base) {
-        // Among several replicas, one may drop the source's data before the copy reaches another. There, the copy needs
-        // references of its own.
+        // Among several replicas, one may drop the source's data before the copy reaches another.
+        // There, the copy needs references of its own.
         (content @ (Content::Blocks(..) | Content::Parts(..)), Some(base))
             if compute.is_none()
                 && !recode.is_needed()
@@ -314,7 +317,8 @@ impl ObjectCopy<'_> {
         WriteReport::unconditional(cx.view(), target, result)
     }
 
-    /// Writes new metadata for the same data: one row. The data stays, because the new row names it, too.
+    /// Writes new metadata for the same data: one row. The data stays, because the new row names
+    /// it, too.
     async fn replace_metadata(
         self,
         content: &Content,
@@ -350,14 +354,16 @@ impl ObjectCopy<'_> {
             match stored {
                 // Only the tags have changed since the last read.
                 Some(stored) if stored.row.is_same_version(&base.row) => value = stored.encoded,
-                // A lifecycle rule has removed the source, which it would not have done to the copy.
+                // A lifecycle rule has removed the source, which it would not have done to the
+                // copy.
                 Some(StoredObject { row, .. })
                     if row.content == Content::Deleted
                         && row.write_order().is_same_write(base.row.write_order()) =>
                 {
                     return Err(get::no_such_key(self.target));
                 }
-                // The source was replaced. The copy counts as written and overwritten just before that.
+                // The source was replaced. The copy counts as written and overwritten just before
+                // that.
                 Some(_) | None => {
                     let version = self.cx.new_version_after(base.row.version.stamp());
                     let date = self.cx.view().choose_date(version.stamp(), self.cx.now());

@@ -1,7 +1,8 @@
 //! UploadPartCopy: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_UploadPartCopy.html>
 //!
-//! Whole blocks of the source are referenced, and blocks cut by the range are stored again. The part's entity tag is
-//! the MD5 of its bytes, which is not known in advance. So every byte is read once, however few are written.
+//! Whole blocks of the source are referenced, and blocks cut by the range are stored again. The
+//! part's entity tag is the MD5 of its bytes, which is not known in advance. So every byte is read
+//! once, however few are written.
 
 use mews_base::checksum::Algorithm;
 use mews_cluster::{
@@ -85,7 +86,8 @@ async fn try_copy(
     // The object is going to be at least as long.
     let added = quota::Addition::Part { size: len, replaced: context.replaced_size };
     let is_inline = matches!(stored.row.content, Content::Inline(_));
-    // A range may cut blocks, which are charged afterwards. Its one byte lets a used-up allowance refuse it.
+    // A range may cut blocks, which are charged afterwards. Its one byte lets a used-up allowance
+    // refuse it.
     let charged = if is_inline || recode.is_needed() { len } else { u64::from(len < meta.size) };
     let quotas = quota::QuotaCheck::load(cx, call).await?;
     quotas.admit_copy(cx, &upload.target, added, charged).await?;

@@ -2,8 +2,8 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/cors.html>
 //!
-//! CORS rules protect users of browsers, not the bucket. Other clients need no rule, and an allowed request still needs
-//! a signature or a public object.
+//! CORS rules protect users of browsers, not the bucket. Other clients need no rule, and an allowed
+//! request still needs a signature or a public object.
 
 pub mod request;
 #[cfg(test)]
@@ -74,8 +74,9 @@ pub fn allow_headers(rules: &[CorsRule], request: &CorsRequest) -> Option<CorsHe
     Some(headers)
 }
 
-/// The response fields for any request. If the bucket has rules, even a request without an origin gets `Vary`, unlike on
-/// AWS. Otherwise, a browser reuses the response to an `<img>` for a script, and blocks it for its lack of CORS fields.
+/// The response fields for any request. If the bucket has rules, even a request without an origin
+/// gets `Vary`, unlike on AWS. Otherwise, a browser reuses the response to an `<img>` for a script,
+/// and blocks it for its lack of CORS fields.
 pub fn response_headers(rules: &[CorsRule], request: Option<&CorsRequest>) -> CorsHeaders {
     if rules.is_empty() {
         return CorsHeaders::new();
@@ -83,7 +84,8 @@ pub fn response_headers(rules: &[CorsRule], request: Option<&CorsRequest>) -> Co
     request.and_then(|request| allow_headers(rules, request)).unwrap_or_else(|| vec![vary_header()])
 }
 
-/// Responses of buckets with rules depend on these request fields. Caches must not reuse them for other values.
+/// Responses of buckets with rules depend on these request fields. Caches must not reuse them for
+/// other values.
 fn vary_header() -> (&'static str, String) {
     ("vary", "Origin, Access-Control-Request-Headers, Access-Control-Request-Method".to_owned())
 }
@@ -99,8 +101,8 @@ fn matches_pattern(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Like [`matches_pattern`], but ignores case, for header field names. Does not copy, because a request may compare many names
-/// with many patterns.
+/// Like [`matches_pattern`], but ignores case, for header field names. Does not copy, because a
+/// request may compare many names with many patterns.
 fn matches_header_name(pattern: &str, name: &str) -> bool {
     let pattern = pattern.as_bytes();
     let name = name.as_bytes();

@@ -57,8 +57,9 @@ impl CorsRequest {
     }
 }
 
-/// Browsers also send `Origin` to the page's own host, and with an HTML form. They send `Sec-Fetch-*` only over HTTPS and
-/// to localhost. Elsewhere, `Upgrade-Insecure-Requests` marks a form.
+/// Browsers also send `Origin` to the page's own host, and with an HTML form. They send
+/// `Sec-Fetch-*` only over HTTPS and to localhost. Elsewhere, `Upgrade-Insecure-Requests` marks a
+/// form.
 fn needs_rule(head: &RequestHead, origin: &str) -> bool {
     match header_text(head, "sec-fetch-site") {
         Some("cross-site" | "same-site") => header_text(head, "sec-fetch-mode") == Some("cors"),
@@ -97,7 +98,8 @@ pub(crate) fn parse_preflight(head: &RequestHead) -> Result<CorsRequest, S3Error
     Ok(cors)
 }
 
-/// Checks a preflight against the rules of its bucket. The error does not reveal whether the bucket exists.
+/// Checks a preflight against the rules of its bucket. The error does not reveal whether the bucket
+/// exists.
 pub fn check_preflight(request: &Request, bucket: Option<&ResolvedBucket>) -> Result<(), S3Error> {
     let cors = parse_preflight(&request.head)?;
     let resource = match (&request.bucket, &request.key) {

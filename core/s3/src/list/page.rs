@@ -1,4 +1,5 @@
-//! Code shared by ListObjects and ListObjectsV2: parameters, one page from the store, and XML elements.
+//! Code shared by ListObjects and ListObjectsV2: parameters, one page from the store, and XML
+//! elements.
 
 use std::{borrow::Cow, fmt::Write};
 
@@ -23,8 +24,8 @@ use crate::{
 /// The largest page size, and the default.
 pub const MAX_KEYS: usize = 1000;
 
-/// Characters that `encoding-type=url` does not encode. A space becomes `%20`, which form and URL decoders both
-/// understand.
+/// Characters that `encoding-type=url` does not encode. A space becomes `%20`, which form and URL
+/// decoders both understand.
 pub(crate) const URL_ENCODE_SET: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
@@ -101,7 +102,8 @@ pub async fn read_page(
     params: &ListRequest<'_>,
     from: ListStart,
 ) -> Result<Listing, S3Error> {
-    // AWS reports an empty page as not truncated. No key can match a prefix longer than the longest key.
+    // AWS reports an empty page as not truncated. No key can match a prefix longer than the longest
+    // key.
     if params.max_keys == 0 || params.prefix.len() > KEY_MAX {
         return Ok(Listing::default());
     }
@@ -148,7 +150,8 @@ impl CommonPrefix {
     }
 }
 
-/// The `Contents` and `CommonPrefixes` of a page. Written as text, because a page has thousands of elements.
+/// The `Contents` and `CommonPrefixes` of a page. Written as text, because a page has thousands of
+/// elements.
 pub(crate) fn format_entries(
     params: &ListRequest<'_>,
     listing: Listing,

@@ -7,7 +7,8 @@ use crate::error::S3Error;
 /// The format version, the first byte of every token.
 const FORMAT_VERSION: u8 = 1;
 
-/// The checksum covers the listing's name, so other buckets refuse the token. `after` is the last key of the page.
+/// The checksum covers the listing's name, so other buckets refuse the token. `after` is the last
+/// key of the page.
 pub fn encode_token(listing: &str, after: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode([&[FORMAT_VERSION][..], &token_checksum(listing, after), after].concat())
 }

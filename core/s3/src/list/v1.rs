@@ -44,7 +44,8 @@ pub async fn list_objects(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
         .map(|last| params.encode_key(last));
     let owner = OwnerXml::of_listing(call);
     let elements = page::format_entries(&params, listing, owner.as_ref())?;
-    // SDKs do not decode the prefix, so it is encoded only if they could not parse the document otherwise.
+    // SDKs do not decode the prefix, so it is encoded only if they could not parse the document
+    // otherwise.
     let prefix = match params.prefix {
         prefix if xml::is_xml_text(prefix) => prefix.to_owned(),
         prefix => params.encode_text(prefix),

@@ -93,7 +93,8 @@ pub(crate) async fn list_object_versions(cx: &Cx, call: &S3Call) -> Result<Respo
     let last = entries.last().filter(|_| is_truncated);
     let next_version = last.and_then(|entry| entry.version.as_ref());
     let owner = OwnerXml::of_listing(call);
-    // On AWS, a marker's owner has deleted the object. Markers do not store that, so any key would be a false accusation.
+    // On AWS, a marker's owner has deleted the object. Markers do not store that, so any key would
+    // be a false accusation.
     let marker_owner = owner.as_ref().map(|_| OwnerXml::of_bucket(call));
     let versions = entries.iter().filter_map(|entry| {
         let VersionEntry { key, version, is_latest } = entry;
@@ -191,7 +192,8 @@ async fn list_entries(
     Ok((entries, truncated))
 }
 
-/// The queries for the current rows and for the version rows of a page. `after` is empty for the first page.
+/// The queries for the current rows and for the version rows of a page. `after` is empty for the
+/// first page.
 fn plan_listings(page: ListQuery, after: &[u8], resumed: Option<&ResumedKey>) -> [ListQuery; 2] {
     let current =
         if after.is_empty() { ListStart::Start } else { ListStart::After(after.to_vec()) };
@@ -199,7 +201,8 @@ fn plan_listings(page: ListQuery, after: &[u8], resumed: Option<&ResumedKey>) ->
         Some(resumed) => ListStart::AfterUpload(resumed.key.clone(), key::invert_id(resumed.after)),
         None => current.clone(),
     };
-    // Two rows more than the page has: the current row and the null version of a key may be out of order.
+    // Two rows more than the page has: the current row and the null version of a key may be out of
+    // order.
     [current, versions].map(|from| ListQuery { from, limit: page.limit + 2, ..page.clone() })
 }
 
@@ -227,8 +230,9 @@ impl ListedVersion {
     }
 }
 
-/// Up to `limit` versions with a prefix, and whether more may follow. Unlike ListObjectVersions, it lists
-/// no placeholder for a damaged row. A majority must have confirmed `row` since the request began.
+/// Up to `limit` versions with a prefix, and whether more may follow. Unlike ListObjectVersions, it
+/// lists no placeholder for a damaged row. A majority must have confirmed `row` since the request
+/// began.
 ///
 /// # Errors
 /// 503 if too few replicas answer, or the page would be wrong.
@@ -254,7 +258,8 @@ pub async fn read_version_page(
     let query =
         ListQuery { prefix: prefix.to_vec(), ..ListKind::Objects.first_page(bucket, limit) };
     let [current, versions] = plan_listings(query, &after.key, resumed.as_ref());
-    // In this order: a write moves the null version from the current row to a version row, and both reads could miss it.
+    // In this order: a write moves the null version from the current row to a version row, and both
+    // reads could miss it.
     let current = index::list_page(cx, row, ListKind::Objects, current).await?;
     let versions = index::list_page(cx, row, ListKind::Versions, versions).await?;
     let MergedPage { entries, truncated, damaged } = merge_listings(current, versions, resumed)?;
@@ -292,7 +297,8 @@ async fn read_resumed_key(
     let version = Version::parse(version).ok_or_else(|| {
         S3Error::invalid_argument("version-id-marker", version, "Invalid version id specified")
     })?;
-    // The marker can be any key, but the permission only covers keys that prefix and delimiter select.
+    // The marker can be any key, but the permission only covers keys that prefix and delimiter
+    // select.
     let is_listed = |rest: &str| params.delimiter.is_empty() || !rest.contains(params.delimiter);
     if key.len() > KEY_MAX || !key.strip_prefix(params.prefix).is_some_and(is_listed) {
         return Ok(None);
@@ -328,8 +334,8 @@ struct MergedPage {
     damaged: BTreeSet<Vec<u8>>,
 }
 
-/// Merges a page of current objects and a page of versions. Objects that were not replaced since versioning was enabled
-/// are only in the former.
+/// Merges a page of current objects and a page of versions. Objects that were not replaced since
+/// versioning was enabled are only in the former.
 fn merge_listings(
     current: Listing,
     versions: Listing,
@@ -404,14 +410,15 @@ struct KeyVersions {
     after: Option<VersionId>,
 }
 
-/// The versions and delete markers of a key, newest first, each with its present tags, ACL and lock. Takes the key's
-/// object row and its version rows, in any order. They may be tombstones.
+/// The versions and delete markers of a key, newest first, each with its present tags, ACL and
+/// lock. Takes the key's object row and its version rows, in any order. They may be tombstones.
 pub fn order_versions(current: Option<&ObjectRow>, mut versions: Vec<ObjectRow>) -> Vec<ObjectRow> {
     versions.retain(|row| row.content != Content::Deleted);
     if let Some(current) = current.filter(|row| row.content.meta().is_some()) {
         let name = Version::of(current);
         match versions.iter_mut().find(|row| Version::of(row) == name) {
-            // Only the version row has the present lock, and the object row may have later attributes.
+            // Only the version row has the present lock, and the object row may have later
+            // attributes.
             Some(kept) if kept.version == current.version => {
                 let attrs = std::mem::take(&mut kept.attrs).merge(current.attrs.clone());
                 let base = if name == Version::Null { current } else { &*kept };

@@ -1,4 +1,5 @@
-//! CompleteMultipartUpload: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CompleteMultipartUpload.html>
+//! CompleteMultipartUpload:
+//! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CompleteMultipartUpload.html>
 
 use std::collections::BTreeMap;
 
@@ -64,15 +65,15 @@ use crate::{
 /// Part rows per read: 1,000 of them are about 150 KiB.
 const PARTS_PER_READ: usize = 1000;
 
-/// Limits how often a completion restarts because a part was replaced. Each restart means that a client sent a part
-/// during the completion.
+/// Limits how often a completion restarts because a part was replaced. Each restart means that a
+/// client sent a part during the completion.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Turns the listed parts into the object, with one batch for the manifest, the object row and the closed upload. No
-/// data is copied.
+/// Turns the listed parts into the object, with one batch for the manifest, the object row and the
+/// closed upload. No data is copied.
 ///
-/// A guard protects each part row, because the data of a replaced part is dropped. Retries of a successful completion
-/// get the same response for as long as the closed upload is kept.
+/// A guard protects each part row, because the data of a replaced part is dropped. Retries of a
+/// successful completion get the same response for as long as the closed upload is kept.
 pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let mut upload = requested_upload(call)?;
     let expected = ExpectedObject::from_headers(&call.request)?;
@@ -170,7 +171,8 @@ pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<
             WriteOutcome::Refused(guard) if guard.checks_row_in(Table::Bucket) => {
                 return Err(no_such_bucket(&call.bucket().name));
             }
-            // Closed, or a part was replaced, or the object changed: the next round finds out which.
+            // Closed, or a part was replaced, or the object changed: the next round finds out
+            // which.
             WriteOutcome::Refused(_) => row = upload.read_row(cx).await?,
         }
     }
@@ -181,10 +183,11 @@ pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<
     ))
 }
 
-/// Writes the object, unless the current version shows that another request has completed the upload meanwhile.
+/// Writes the object, unless the current version shows that another request has completed the
+/// upload meanwhile.
 ///
-/// A quorum would refuse the second row. But a replica that has missed the first completion would accept the second row,
-/// which could then replace later writes from nodes with slower clocks.
+/// A quorum would refuse the second row. But a replica that has missed the first completion would
+/// accept the second row, which could then replace later writes from nodes with slower clocks.
 async fn write_unless_completed(
     cx: &Cx,
     upload: &Upload,
@@ -261,7 +264,8 @@ async fn compute_missing_crcs(
                 let _lease = cx.lease_memory(slice.block_len, LeasePurpose::Read).await;
                 load_slice(cx, slice, decryptor.as_ref()).await
             };
-            // Otherwise each retry of a client that has timed out would add a read of the whole object.
+            // Otherwise each retry of a client that has timed out would add a read of the whole
+            // object.
             match either(cx.wait_for_disconnect(), load).await {
                 Either::Left(()) => return Err(ClientGone.into()),
                 Either::Right(bytes) => hasher.update(&bytes?),
@@ -454,7 +458,8 @@ impl ExpectedObject {
         kind: Option<ChecksumKind>,
     ) -> Result<Option<Checksum>, S3Error> {
         self.check_size(parts)?;
-        // An upload created without a checksum may still be verified here, if its parts have the necessary checksums.
+        // An upload created without a checksum may still be verified here, if its parts have the
+        // necessary checksums.
         let Some(kind) = kind.or_else(|| self.infer_kind()) else {
             return match (self.scope, parts::derive_full_checksum(parts)) {
                 (None, derived) | (Some(Scope::FullObject), derived @ Some(_)) => Ok(derived),

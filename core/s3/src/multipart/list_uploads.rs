@@ -1,4 +1,5 @@
-//! ListMultipartUploads: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListMultipartUploads.html>
+//! ListMultipartUploads:
+//! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListMultipartUploads.html>
 
 use mews_base::{date, id::VersionId};
 use mews_cluster::task::Cx;
@@ -63,7 +64,8 @@ pub(crate) async fn list_multipart_uploads(cx: &Cx, call: &S3Call) -> Result<Res
     let upload_marker = query.get("upload-id-marker").unwrap_or_default();
     let from = parse_markers(key_marker, upload_marker)?;
     let listing = page::read_page(cx, call, Table::Upload, &params, from).await?;
-    // AWS names only uploads. A truncated page also names a common prefix, or the next one would repeat it.
+    // AWS names only uploads. A truncated page also names a common prefix, or the next one would
+    // repeat it.
     let is_named = |entry: &&ListEntry| listing.truncated || matches!(entry, ListEntry::Row { .. });
     let next = listing.entries.iter().rfind(is_named).map(next_marker);
     let (next_key, next_upload) = next.unwrap_or_default();

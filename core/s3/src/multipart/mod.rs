@@ -1,4 +1,5 @@
-//! Multipart uploads. Completion moves no bytes: it writes the manifest, the object row and the closed upload in one batch.
+//! Multipart uploads. Completion moves no bytes: it writes the manifest, the object row and the
+//! closed upload in one batch.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/mpuoverview.html>
 
@@ -34,7 +35,8 @@ pub(crate) fn no_such_upload() -> S3Error {
     )
 }
 
-/// The `Key` of a response. Left out if XML cannot represent it: clients could not parse the document, and know the key.
+/// The `Key` of a response. Left out if XML cannot represent it: clients could not parse the
+/// document, and know the key.
 pub(crate) fn key_element(call: &S3Call) -> Option<&str> {
     let key = std::str::from_utf8(call.request.key.as_deref()?).ok()?;
     xml::is_xml_text(key).then_some(key)

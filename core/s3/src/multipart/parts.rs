@@ -1,5 +1,5 @@
-//! The part list of a CompleteMultipartUpload: compares it with the uploaded parts, and derives the object's length,
-//! entity tag, checksum and manifest.
+//! The part list of a CompleteMultipartUpload: compares it with the uploaded parts, and derives the
+//! object's length, entity tag, checksum and manifest.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CompleteMultipartUpload.html>
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
@@ -81,7 +81,8 @@ impl ListedPartXml {
 
 pub const XML_ROOT: &str = "CompleteMultipartUpload";
 
-/// The parts read so far from the request's body. Part numbers ascend, so there are at most [`PARTS_MAX`].
+/// The parts read so far from the request's body. Part numbers ascend, so there are at most
+/// [`PARTS_MAX`].
 #[derive(Debug, Default)]
 pub struct PartListParser(Vec<ListedPart>);
 
@@ -116,8 +117,8 @@ impl PartListParser {
     }
 }
 
-/// Returns the parts of the object with their offsets. Fails unless each listed part is stored with the listed entity
-/// tag and checksum. All but the last must have at least `min_size` bytes.
+/// Returns the parts of the object with their offsets. Fails unless each listed part is stored with
+/// the listed entity tag and checksum. All but the last must have at least `min_size` bytes.
 pub fn select_listed<'a>(
     listed: &[ListedPart],
     min_size: u64,
@@ -195,7 +196,8 @@ pub fn combine_checksums(parts: &[ManifestPart], kind: ChecksumKind) -> Option<C
     }
 }
 
-/// The checksum of an object whose upload has requested none. All parts need the same CRC: the default, or the client's.
+/// The checksum of an object whose upload has requested none. All parts need the same CRC: the
+/// default, or the client's.
 pub fn derive_full_checksum(parts: &[ManifestPart]) -> Option<Checksum> {
     let algorithm = parts.first()?.part.checksum.as_ref()?.algorithm;
     combine_checksums(parts, ChecksumKind { algorithm, scope: Scope::FullObject })

@@ -79,8 +79,8 @@ pub(crate) fn parse_part_number(call: &S3Call) -> Result<u16, S3Error> {
 pub(crate) struct PartContext {
     /// The checksum type that its parts need.
     pub checksum_kind: Option<ChecksumKind>,
-    /// The stamp of the existing part with this number. The new part needs a later one, whatever the clock says, or it
-    /// would lose to the part that it replaces.
+    /// The stamp of the existing part with this number. The new part needs a later one, whatever
+    /// the clock says, or it would lose to the part that it replaces.
     pub replaced_stamp: Stamp,
     /// The length of the existing part.
     pub replaced_size: u64,
@@ -119,7 +119,8 @@ pub(crate) async fn prepare_part(
     Ok(PartContext { checksum_kind, replaced_stamp, replaced_size, sse })
 }
 
-/// Makes the stored data the part of this number if the upload is still open. Otherwise, drops the data.
+/// Makes the stored data the part of this number if the upload is still open. Otherwise, drops the
+/// data.
 pub(crate) async fn commit_part(
     cx: &Cx,
     upload: &Upload,
@@ -152,7 +153,8 @@ pub(crate) async fn commit_part(
     Err(if is_closed { no_such_upload() } else { ObjectError::DataDropped.into() })
 }
 
-/// The guards of the batch that makes `data` a part: the upload is still open, and the data was not dropped.
+/// The guards of the batch that makes `data` a part: the upload is still open, and the data was not
+/// dropped.
 pub(crate) fn build_part_guards(
     view: &View,
     upload: &Upload,

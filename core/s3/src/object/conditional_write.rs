@@ -1,10 +1,11 @@
 //! Conditional writes where several replicas decide.
 //!
-//! Plain writes need no agreement: the row with the greatest place wins. A conditional write reads and writes in one
-//! step, so a majority of the replicas has to agree on the order of such writes (CASPaxos, with the object row as
-//! register). A writer
+//! Plain writes need no agreement: the row with the greatest place wins. A conditional write reads
+//! and writes in one step, so a majority of the replicas has to agree on the order of such writes
+//! (CASPaxos, with the object row as register). A writer
 //!
-//! 1. *claims* the key under a ballot, and learns the current row and any proposal that may still take effect,
+//! 1. *claims* the key under a ballot, and learns the current row and any proposal that may still
+//!    take effect,
 //! 2. completes such a proposal, and claims again,
 //! 3. checks the condition on the current row,
 //! 4. *proposes* its own row, placed directly after the current one, and
@@ -164,8 +165,8 @@ impl WriteCondition {
         }
     }
 
-    /// Returns whether several replicas decide about a PUT of `len` bytes. Unless they do and the body is short, checks
-    /// the condition first.
+    /// Returns whether several replicas decide about a PUT of `len` bytes. Unless they do and the
+    /// body is short, checks the condition first.
     pub(super) async fn prepare_put(
         &self,
         cx: &Cx,
@@ -221,7 +222,8 @@ pub struct WriteReport {
 }
 
 impl WriteReport {
-    /// The report of a write without a condition. Among several replicas, a row may name the data even after a failure.
+    /// The report of a write without a condition. Among several replicas, a row may name the data
+    /// even after a failure.
     pub(crate) fn unconditional(
         view: &View,
         target: &Target,
@@ -248,8 +250,8 @@ pub async fn write(
     }
 }
 
-/// Writes where several replicas have to agree. The write's guards apply until it is proposed. `writer` of the new object
-/// may still be on their way to the disks.
+/// Writes where several replicas have to agree. The write's guards apply until it is proposed.
+/// `writer` of the new object may still be on their way to the disks.
 pub(crate) async fn write_by_consensus(
     cx: &Cx,
     bucket: &str,
@@ -280,7 +282,8 @@ pub(crate) async fn write_by_consensus(
     WriteReport { result, is_data_unused: !attempt.may_be_accepted }
 }
 
-/// Writes where one replica decides. Its transaction checks that the row on which the condition held is still current.
+/// Writes where one replica decides. Its transaction checks that the row on which the condition
+/// held is still current.
 pub(crate) async fn write_locally(
     cx: &Cx,
     target: &Target,
@@ -331,7 +334,8 @@ struct ConsensusWrite<'a> {
     latest_ballot: Stamp,
     /// `None` also if the last proposal can never take effect.
     last_proposal: Option<ObjectRow>,
-    /// Whether some replica may have accepted any of the proposals. Then only the job `intents` may drop the data.
+    /// Whether some replica may have accepted any of the proposals. Then only the job `intents` may
+    /// drop the data.
     may_be_accepted: bool,
     /// Whether another writer's proposal was in the way.
     is_blocked: bool,
@@ -381,8 +385,9 @@ impl ConsensusWrite<'_> {
         })
     }
 
-    /// Looks for the outcome with a plain read. Unlike a claim, a read is never refused and disturbs no rival. So the writer
-    /// learns of a lost race while the row still remembers the winner.
+    /// Looks for the outcome with a plain read. Unlike a claim, a read is never refused and
+    /// disturbs no rival. So the writer learns of a lost race while the row still remembers the
+    /// winner.
     async fn read_outcome(&mut self) -> Result<Option<WriteOutcome>, S3Error> {
         let RowRegister { cx, target, .. } = self.register;
         let stored = Box::pin(row::read_from_write_quorum(cx, target)).await?;
@@ -421,7 +426,8 @@ impl ConsensusWrite<'_> {
             let written = WriteOutcome::of(&proposal.row);
             let ours =
                 self.last_proposal.as_ref().is_some_and(|row| row.version == proposal.row.version);
-            // A completion without a vote moves the place, which only the writer of the proposal may risk.
+            // A completion without a vote moves the place, which only the writer of the proposal
+            // may risk.
             let may_move = ours && !proposal.row.is_completed_by_vote();
             self.is_blocked = !(is_completable || may_move);
             let completed =
@@ -493,7 +499,8 @@ impl ConsensusWrite<'_> {
         Proposal { row, payload, manifest }
     }
 
-    /// The write's own guards, then those of its data: it was not dropped, and no record of a drop is forgotten yet.
+    /// The write's own guards, then those of its data: it was not dropped, and no record of a drop
+    /// is forgotten yet.
     fn guards(&self) -> Vec<Guard> {
         let RowRegister { cx, target, .. } = self.register;
         let mut guards = self.write.guards.clone();

@@ -24,7 +24,8 @@ use crate::{
     quota,
 };
 
-/// Idempotent: deleting an absent object also returns 204, and writes nothing if one replica decides.
+/// Idempotent: deleting an absent object also returns 204, and writes nothing if one replica
+/// decides.
 pub(crate) async fn delete_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let head = &call.request.head;
@@ -47,8 +48,8 @@ pub(crate) async fn delete_object(cx: &Cx, call: &S3Call) -> Result<Response, S3
             RemovedVersion::Object | RemovedVersion::Nothing => response,
         });
     }
-    // With several replicas, a read first would cost a second round trip, and a tombstone costs little. But the deletion of
-    // an absent object is not to be reported.
+    // With several replicas, a read first would cost a second round trip, and a tombstone costs
+    // little. But the deletion of an absent object is not to be reported.
     let is_sole = quorum::has_single_replica(cx.view(), target.position);
     let reads_first = is_sole || target.event_context.is_some();
     if condition.is_none() && target.slot.is_none() && reads_first {

@@ -55,7 +55,8 @@ const CONCURRENT_REPLICA_SETS: usize = 256;
 /// Objects that are handled concurrently, where each needs steps of its own.
 const CONCURRENT_OBJECTS: usize = mews_cluster::flow::CONCURRENT_CALLS;
 
-/// Limits how often the tombstones of a batch are retried. Each retry means that a concurrent writer succeeded.
+/// Limits how often the tombstones of a batch are retried. Each retry means that a concurrent
+/// writer succeeded.
 const RETRIES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -208,7 +209,8 @@ pub(crate) async fn delete_objects(cx: &Cx, call: &S3Call) -> Result<Response, S
     Ok(Response::xml(200, xml::to_xml("DeleteResult", &result)?))
 }
 
-/// The results of individually deleted entries. For batched entries: the new delete markers and errors, by row key.
+/// The results of individually deleted entries. For batched entries: the new delete markers and
+/// errors, by row key.
 type EntryResults<'a> = (
     &'a BTreeMap<usize, Result<MarkerId, S3Error>>,
     &'a BTreeMap<&'a Vec<u8>, VersionId>,
@@ -336,8 +338,8 @@ fn needs_own_request(target: &Target, object: &DeleteEntry) -> bool {
 /// A delete marker that was removed or made, with its ID if the response has it.
 type MarkerId = Option<Option<String>>;
 
-/// Deletes the objects of entries that name a version or have a condition, or of all if the bucket `is_moving`. Returns the
-/// results by the position of the entry.
+/// Deletes the objects of entries that name a version or have a condition, or of all if the bucket
+/// `is_moving`. Returns the results by the position of the entry.
 async fn delete_individually(
     cx: &Cx,
     call: &S3Call,
@@ -371,8 +373,8 @@ async fn delete_individually(
     Ok(results)
 }
 
-/// Deletes an object of a bucket that moves to more shards, like a request of its own. The outer error fails the whole
-/// request, because clients repeat that, but not single entries.
+/// Deletes an object of a bucket that moves to more shards, like a request of its own. The outer
+/// error fails the whole request, because clients repeat that, but not single entries.
 async fn delete_while_resharding(
     cx: &Cx,
     call: &S3Call,
@@ -449,8 +451,9 @@ type KeyedTarget<'a> = (&'a Vec<u8>, &'a Target);
 /// Keys of object rows, and the versions of the delete markers there.
 type NewMarkers<'a> = Vec<(&'a Vec<u8>, VersionId)>;
 
-/// Deletes the existing objects among `targets`, and retries those that concurrent writers replaced. Returns the keys
-/// whose deletion is uncertain, and in a bucket with versioning the ids of the delete markers.
+/// Deletes the existing objects among `targets`, and retries those that concurrent writers
+/// replaced. Returns the keys whose deletion is uncertain, and in a bucket with versioning the ids
+/// of the delete markers.
 async fn delete_group<'a>(
     cx: &Cx,
     position: Position,
@@ -508,7 +511,8 @@ async fn delete_group<'a>(
         live = superseded;
     }
     uncertain.extend(live.into_iter().map(|(each, _)| each));
-    // These reads bring the rows to a quorum, so that a retry can tell whether the keys are deleted.
+    // These reads bring the rows to a quorum, so that a retry can tell whether the keys are
+    // deleted.
     let mut window = Window::new(CONCURRENT_OBJECTS);
     for (_, target) in &uncertain {
         if window.is_full() {

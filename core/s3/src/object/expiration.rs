@@ -1,5 +1,5 @@
-//! Response headers that say when a lifecycle rule applies: `x-amz-expiration`, `x-amz-abort-date` and
-//! `x-amz-abort-rule-id`.
+//! Response headers that say when a lifecycle rule applies: `x-amz-expiration`, `x-amz-abort-date`
+//! and `x-amz-abort-rule-id`.
 
 use mews_base::{date, time::Timestamp};
 use mews_domain::{

@@ -35,8 +35,8 @@ use crate::{
     resharding, sse,
 };
 
-/// Limits how often the row is read again after a concurrent overwrite dropped its blocks before the first one was
-/// read.
+/// Limits how often the row is read again after a concurrent overwrite dropped its blocks before
+/// the first one was read.
 pub(crate) const ATTEMPTS_MAX: usize = 3;
 
 pub(crate) async fn get_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
@@ -62,8 +62,8 @@ pub(crate) async fn get_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Err
     ))
 }
 
-/// Whether a concurrent overwrite may have dropped the data of this version. If the same version has `failed` in the
-/// last attempt, too, the error is real.
+/// Whether a concurrent overwrite may have dropped the data of this version. If the same version
+/// has `failed` in the last attempt, too, the error is real.
 pub(crate) fn needs_reread(
     result: &Result<Response, S3Error>,
     version: VersionId,
@@ -85,7 +85,8 @@ pub(crate) async fn head_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Er
     build_response(cx, call, &target, stored, false).await
 }
 
-/// Reads the current version, or the requested one, if the request may read it. A tombstone results in a 404.
+/// Reads the current version, or the requested one, if the request may read it. A tombstone results
+/// in a 404.
 pub(crate) async fn read_authorized(
     cx: &Cx,
     call: &S3Call,
@@ -98,7 +99,8 @@ pub(crate) async fn read_authorized(
     }
 }
 
-/// Like [`read_authorized`], also while the bucket is resharded. The call then has the bucket's newer row.
+/// Like [`read_authorized`], also while the bucket is resharded. The call then has the bucket's
+/// newer row.
 pub(crate) async fn read_in_any_shard(
     cx: &Cx,
     call: &mut Cow<'_, S3Call>,
@@ -115,7 +117,8 @@ pub(crate) async fn read_in_any_shard(
     }
 }
 
-/// Like [`read_authorized`], but never reuses the row of the call. `tags` are those of the request's document.
+/// Like [`read_authorized`], but never reuses the row of the call. `tags` are those of the
+/// request's document.
 pub(crate) async fn read_authorized_with_tags(
     cx: &Cx,
     call: &S3Call,

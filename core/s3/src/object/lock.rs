@@ -1,5 +1,5 @@
-//! Object lock: GetObjectRetention, PutObjectRetention, GetObjectLegalHold, PutObjectLegalHold, and the locks of new
-//! versions.
+//! Object lock: GetObjectRetention, PutObjectRetention, GetObjectLegalHold, PutObjectLegalHold, and
+//! the locks of new versions.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-lock.html>
 
@@ -102,7 +102,8 @@ pub(crate) async fn put_object_legal_hold(cx: &Cx, call: &S3Call) -> Result<Resp
 }
 
 fn check_retention(cx: &Cx, call: &S3Call, retention: Retention) -> Result<(), S3Error> {
-    // The client has computed the date by its own clock, which a signature allows to be this far ahead.
+    // The client has computed the date by its own clock, which a signature allows to be this far
+    // ahead.
     let now = cx.now().wall.after(Duration::from_mins(15));
     check_days(
         cx,
@@ -124,7 +125,8 @@ pub(crate) fn check_default_retention(
     check_days(cx, call, "The default retention of this bucket", days)
 }
 
-/// A retention is refused, never shortened: the client relies on it. A restore brings back any retention.
+/// A retention is refused, never shortened: the client relies on it. A restore brings back any
+/// retention.
 fn check_days(cx: &Cx, call: &S3Call, subject: &str, days: u64) -> Result<(), S3Error> {
     match cx.view().config.retention_days_max {
         Some(max) if days > u64::from(max) && !call.bucket().ignores_policy => {

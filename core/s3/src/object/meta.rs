@@ -17,14 +17,15 @@ use crate::{
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/UsingMetadata.html>
 pub const USER_METADATA_MAX: usize = 2048;
 
-/// The maximum size of all stored fields, names and values. AWS accepts request headers of this size, and larger
-/// response headers would break clients and proxies.
+/// The maximum size of all stored fields, names and values. AWS accepts request headers of this
+/// size, and larger response headers would break clients and proxies.
 pub const STORED_HEADERS_MAX: usize = 8192;
 
 /// The prefix of user metadata fields.
 const USER_META_PREFIX: &str = "x-amz-meta-";
 
-/// Header fields that are stored and returned with the object, besides user metadata. `mews import` copies these.
+/// Header fields that are stored and returned with the object, besides user metadata. `mews import`
+/// copies these.
 pub const STORED_HEADERS: &[&str] = &[
     "cache-control",
     "content-disposition",
@@ -37,11 +38,13 @@ pub const STORED_HEADERS: &[&str] = &[
     IMPORT_HEADER,
 ];
 
-/// Marks a copy by `mews import`, so that the next import can tell it from a write of a client. If an owner of the
-/// bucket makes such a copy, it keeps the parts of its source, however small they are, and so its entity tag.
+/// Marks a copy by `mews import`, so that the next import can tell it from a write of a client. If
+/// an owner of the bucket makes such a copy, it keeps the parts of its source, however small they
+/// are, and so its entity tag.
 pub const IMPORT_HEADER: &str = "x-mews-import";
 
-/// The entity tag for a PUT of `mews restore`. A copy of a multipart object has that of its source, but no parts to upload.
+/// The entity tag for a PUT of `mews restore`. A copy of a multipart object has that of its source,
+/// but no parts to upload.
 pub const RESTORED_ETAG_HEADER: &str = "x-mews-etag";
 
 /// The storage class of an object, unless it is the first of [`STORAGE_CLASSES`].
@@ -133,7 +136,8 @@ pub fn stored_headers(request: &Request) -> Result<Vec<(String, ByteBuf)>, S3Err
         if !user && (!STORED_HEADERS.contains(&name.as_str()) || name == "content-encoding") {
             continue;
         }
-        // Fields of forms and parameters of URLs may have any name, but the object is returned with it.
+        // Fields of forms and parameters of URLs may have any name, but the object is returned with
+        // it.
         if !name.bytes().all(is_token_byte) {
             let message = "The name of a metadata field may only have characters that HTTP allows.";
             return Err(S3Error::invalid_argument("x-amz-meta-*", name, message));
@@ -230,8 +234,8 @@ pub fn add_checksum(head: ResponseHead, checksum: &Checksum, parts: Option<u16>)
         .header("x-amz-checksum-type", checksum.scope.name())
 }
 
-/// Encodes metadata for a header like AWS: ASCII unchanged, other text as encoded words (RFC 2047). Bytes that are not
-/// UTF-8 are read as Latin-1, as HTTP formerly did.
+/// Encodes metadata for a header like AWS: ASCII unchanged, other text as encoded words (RFC 2047).
+/// Bytes that are not UTF-8 are read as Latin-1, as HTTP formerly did.
 pub fn encode_rfc2047(value: &[u8]) -> Vec<u8> {
     if value.iter().all(|byte| (b' '..=b'~').contains(byte) || *byte == b'\t') {
         return value.to_vec();
@@ -240,7 +244,8 @@ pub fn encode_rfc2047(value: &[u8]) -> Vec<u8> {
         Ok(text) => text.to_owned(),
         Err(_) => value.iter().map(|byte| char::from(*byte)).collect(),
     };
-    // An encoded word has at most 75 characters: 12 for its frame and 60 of Base64, which hold 45 bytes.
+    // An encoded word has at most 75 characters: 12 for its frame and 60 of Base64, which hold 45
+    // bytes.
     let mut words: Vec<String> = vec![String::new()];
     for c in text.chars() {
         let word = words.last_mut().expect("there is always a word");

@@ -57,7 +57,8 @@ pub async fn find(
         }
         Content::Parts(_, parts) if number > parts.count => None,
         Content::Parts(meta, parts) => {
-            // An object's parts are numbered consecutively from 1. The part numbers of its upload may have had gaps.
+            // An object's parts are numbered consecutively from 1. The part numbers of its upload
+            // may have had gaps.
             let at = usize::from(number - 1);
             let page =
                 u16::try_from(at / ManifestRow::PARTS_PER_PAGE).expect("20 pages hold all parts");

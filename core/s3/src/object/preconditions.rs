@@ -1,4 +1,5 @@
-//! Conditional requests (`If-Match` and related headers), evaluated in the order of RFC 9110, section 13.2.2, like AWS.
+//! Conditional requests (`If-Match` and related headers), evaluated in the order of RFC 9110,
+//! section 13.2.2, like AWS.
 
 use mews_base::{date, time::Timestamp};
 use mews_http::RequestHead;
@@ -18,8 +19,8 @@ pub struct Validators<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConditionResult {
     Holds,
-    /// The client's copy is current: 304 for GET and HEAD, 412 for other methods. Contains the name of the deciding
-    /// header.
+    /// The client's copy is current: 304 for GET and HEAD, 412 for other methods. Contains the name
+    /// of the deciding header.
     NotModified(&'static str),
     /// A condition does not hold: 412. Contains the name of its header.
     Failed(&'static str),
@@ -50,8 +51,8 @@ pub const COPY_SOURCE_HEADERS: ConditionHeaders = ConditionHeaders {
     modified: "x-amz-copy-source-if-modified-since",
 };
 
-/// Compares the conditions of a request with an existing object. Invalid dates are ignored (RFC 9110, 13.1.3), and for
-/// `If-Modified-Since` those in the future, too, as on AWS.
+/// Compares the conditions of a request with an existing object. Invalid dates are ignored (RFC
+/// 9110, 13.1.3), and for `If-Modified-Since` those in the future, too, as on AWS.
 pub fn evaluate(
     head: &RequestHead,
     names: ConditionHeaders,
@@ -78,7 +79,8 @@ pub fn evaluate(
     ConditionResult::Holds
 }
 
-/// Whether the `Range` header applies: `If-Range`, if present, must match the current version (RFC 9110, 13.1.5).
+/// Whether the `Range` header applies: `If-Range`, if present, must match the current version (RFC
+/// 9110, 13.1.5).
 pub fn range_applies(head: &RequestHead, current: Validators<'_>) -> bool {
     if head.get("if-range").is_none() {
         return true;

@@ -176,7 +176,8 @@ impl ObjectPut<'_> {
         result
     }
 
-    /// Stores an object in blocks. `first` is the beginning of the body. With a condition, only where one replica decides.
+    /// Stores an object in blocks. `first` is the beginning of the body. With a condition, only
+    /// where one replica decides.
     async fn put_blocks(&mut self, cx: &Cx, first: PulledChunk) -> PutResult {
         let Self { view, target, condition, .. } = *self;
         let (body, seen) = flow::join(
@@ -211,8 +212,8 @@ impl ObjectPut<'_> {
         Ok((result?, summary))
     }
 
-    /// Stores an object in blocks if the condition holds, where several replicas decide. The last blocks are stored while the
-    /// key is claimed.
+    /// Stores an object in blocks if the condition holds, where several replicas decide. The last
+    /// blocks are stored while the key is claimed.
     async fn put_by_consensus(
         &mut self,
         cx: &Cx,

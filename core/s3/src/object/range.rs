@@ -4,8 +4,8 @@ use std::ops::Range;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangeRequest {
-    /// The whole object. The header is absent, or RFC 9110 says to ignore it (other unit, malformed), or it has several
-    /// ranges, which S3 answers with the whole object.
+    /// The whole object. The header is absent, or RFC 9110 says to ignore it (other unit,
+    /// malformed), or it has several ranges, which S3 answers with the whole object.
     Whole,
     /// At least one byte.
     Part(Range<u64>),
@@ -45,7 +45,8 @@ fn parse_bounds(value: &[u8]) -> Option<(Option<u64>, Option<u64>)> {
     Some((parse_position(first)?, parse_position(last)?))
 }
 
-/// Parses digits, or an empty string. Numbers that overflow become the maximum: no object is that long.
+/// Parses digits, or an empty string. Numbers that overflow become the maximum: no object is that
+/// long.
 fn parse_position(digits: &str) -> Option<Option<u64>> {
     if digits.is_empty() {
         return Some(None);

@@ -1,4 +1,5 @@
-//! Reads and updates an object's *attributes*: its tags and ACL, which change without a new version.
+//! Reads and updates an object's *attributes*: its tags and ACL, which change without a new
+//! version.
 
 use mews_base::time::Timestamp;
 use mews_cluster::{quorum, task::Cx};
@@ -21,11 +22,12 @@ use crate::{
     request::tagging::{OBJECT_TAGS_MAX, parse_tags, to_xml},
 };
 
-/// Rewrites the row of the object's current version with other attributes, and returns it. `tags` are those of the request's
-/// document. If a newer version has replaced it since the read, that version wins, as if the attributes had been set before.
+/// Rewrites the row of the object's current version with other attributes, and returns it. `tags`
+/// are those of the request's document. If a newer version has replaced it since the read, that
+/// version wins, as if the attributes had been set before.
 ///
-/// The batch has a deadline, because a tombstone that replaced the version may be collected a day later. The row would
-/// then restore the deleted object.
+/// The batch has a deadline, because a tombstone that replaced the version may be collected a day
+/// later. The row would then restore the deleted object.
 pub(crate) async fn update_attrs(
     cx: &Cx,
     call: &S3Call,
@@ -55,7 +57,8 @@ pub(crate) async fn update_attrs(
     if tags.is_some_and(|tags| !tags.is_empty()) {
         QuotaCheck::load(cx, call).await?.check_metadata(cx).await?;
     }
-    // The row that keeps the version may be locked. It only takes attributes from a row with a lock.
+    // The row that keeps the version may be locked. It only takes attributes from a row with a
+    // lock.
     let is_locked =
         call.bucket().row.lock.value.is_some() && stored.row.slot == Some(VersionSlot::Id);
     let lock = stored.row.lock.or(is_locked.then(Lock::default));

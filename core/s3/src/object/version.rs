@@ -129,7 +129,8 @@ pub(crate) fn add_marker_headers(response: Response, version: Version) -> Respon
     response.header("x-amz-delete-marker", "true").header("x-amz-version-id", version.to_string())
 }
 
-/// The version that a deletion names. In a bucket without versioning, the null version is the object itself.
+/// The version that a deletion names. In a bucket without versioning, the null version is the
+/// object itself.
 pub(crate) fn version_to_delete(target: &Target, named: Option<Version>) -> Option<Version> {
     named.filter(|version| target.slot.is_some() || *version != Version::Null)
 }
@@ -158,7 +159,8 @@ pub(crate) async fn delete_by_id(
     // The deletion affects exactly the row on which the condition holds.
     condition.map_or(Ok(()), |condition| condition.check(target, found.as_ref()))?;
     if found.is_none() {
-        // Only one replica may have the tombstone of an earlier deletion, which was not acknowledged.
+        // Only one replica may have the tombstone of an earlier deletion, which was not
+        // acknowledged.
         let stored = row::read_from_write_quorum(cx, &target.version_row(version)).await?;
         if let (Some(StoredObject { row, .. }), Version::Id(id)) = (stored, version) {
             let event = target.removal_event_op(version, id, row.version);

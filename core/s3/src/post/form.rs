@@ -13,7 +13,8 @@ pub(super) const PREFIX_LEN: usize = FIELDS_MAX + (4 << 10);
 /// A form up to its file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ParsedForm {
-    /// Names in lower case, in the order sent. The values of a repeated field are joined with commas.
+    /// Names in lower case, in the order sent. The values of a repeated field are joined with
+    /// commas.
     pub(super) fields: Vec<(String, String)>,
     /// The client's file name, without its directories, if it sends one.
     pub(super) file_name: Option<String>,
@@ -57,7 +58,8 @@ fn find_parameter(parameters: &str, wanted: &str) -> Option<String> {
     }
 }
 
-/// The position of the closing quote. Only a quote can be escaped: browsers send paths with single backslashes.
+/// The position of the closing quote. Only a quote can be escaped: browsers send paths with single
+/// backslashes.
 fn find_closing_quote(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     (0..bytes.len()).find(|at| bytes[*at] == b'"' && (*at == 0 || bytes[at - 1] != b'\\'))

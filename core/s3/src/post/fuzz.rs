@@ -9,7 +9,8 @@ use crate::{
     request::{Request, form::FormUpload},
 };
 
-/// Parses the fields of a form and checks its policy. Returns the decoder of its file, and where the file begins.
+/// Parses the fields of a form and checks its policy. Returns the decoder of its file, and where
+/// the file begins.
 ///
 /// # Errors
 /// [`S3Error`] if the form is malformed.

@@ -1,5 +1,5 @@
-//! PostObject: uploads by HTML forms. The fields of a form become the header fields of a PUT; its signature covers a
-//! policy, not the request.
+//! PostObject: uploads by HTML forms. The fields of a form become the header fields of a PUT; its
+//! signature covers a policy, not the request.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/RESTObjectPOST.html>
 
@@ -21,7 +21,8 @@ use crate::{
     xml,
 };
 
-/// The HTTP header fields that are kept, because they describe the client. The form's fields replace all others.
+/// The HTTP header fields that are kept, because they describe the client. The form's fields
+/// replace all others.
 const CLIENT_HEADERS: &[&str] = &[
     "host",
     "origin",

@@ -31,7 +31,8 @@ enum PostCondition {
     Length(RangeInclusive<u64>),
 }
 
-/// Checks the fields of a form. Returns the allowed lengths of the file. `fields` has the name of the bucket, too.
+/// Checks the fields of a form. Returns the allowed lengths of the file. `fields` has the name of
+/// the bucket, too.
 pub(super) fn check(
     policy: &str,
     fields: &[(String, String)],
@@ -53,7 +54,8 @@ pub(super) fn check(
             PostCondition::Equals(name, wanted) => (value(name) == wanted, format!("eq ${name}")),
             PostCondition::StartsWith(name, prefix) => {
                 let holds = match name.as_str() {
-                    // Browsers use the last type of a list. They skip what has no slash, as in `codecs=vp8,opus`.
+                    // Browsers use the last type of a list. They skip what has no slash, as in
+                    // `codecs=vp8,opus`.
                     "content-type" => {
                         let mut types = value(name).split(',').filter(|kind| kind.contains('/'));
                         value(name).starts_with(prefix)
@@ -134,7 +136,8 @@ fn parse_policy(policy: &str) -> Result<PostPolicy, S3Error> {
     Ok(PostPolicy { expiration, conditions: parsed })
 }
 
-/// Parses a condition such as `["starts-with", "$key", "user/"]`. As on AWS, one with a wrong text fails like an unmet one.
+/// Parses a condition such as `["starts-with", "$key", "user/"]`. As on AWS, one with a wrong text
+/// fails like an unmet one.
 fn parse_condition(parts: &[Value]) -> Result<PostCondition, S3Error> {
     let [operator, first, second] = parts else {
         return Err(invalid_policy("a condition does not have three parts"));

@@ -31,7 +31,8 @@ pub(crate) fn explain_refusal(request: &CorsRequest, bucket: Option<&ResolvedBuc
     }
 }
 
-/// A plain GET or POST has no preflight, so it succeeds without a rule. Its page still sees a failure.
+/// A plain GET or POST has no preflight, so it succeeds without a rule. Its page still sees a
+/// failure.
 pub(crate) fn trace_blocked_response(cx: &Cx, request: &CorsRequest, bucket: &ResolvedBucket) {
     let rules = &bucket.row.cors.value;
     if !request.needs_rule || find_rule(rules, request).is_some() {

@@ -1,5 +1,5 @@
-//! Collects evidence about a request that has failed before its bucket was found. Reads only this node's rows, and never
-//! changes the response.
+//! Collects evidence about a request that has failed before its bucket was found. Reads only this
+//! node's rows, and never changes the response.
 
 use std::sync::Arc;
 
@@ -25,8 +25,8 @@ use crate::{
 /// Each possible name of a bucket in a host takes a read, and anybody can send a host.
 const BUCKET_LABELS_MAX: usize = 3;
 
-/// Names the key, the bucket and the object in the request's facts, and recognises a wrong addressing style. `request` is
-/// `None` if the head cannot be parsed.
+/// Names the key, the bucket and the object in the request's facts, and recognises a wrong
+/// addressing style. `request` is `None` if the head cannot be parsed.
 pub(crate) async fn diagnose_error(
     cx: &Cx,
     head: &RequestHead,
@@ -76,8 +76,8 @@ async fn name_claimed_key(
     Ok(key)
 }
 
-/// Without `root_domain`, the node takes the object of a virtual-hosted request for a bucket. So an upload looks like
-/// CreateBucket, and a grant would not help.
+/// Without `root_domain`, the node takes the object of a virtual-hosted request for a bucket. So an
+/// upload looks like CreateBucket, and a grant would not help.
 async fn check_addressing(
     cx: &Cx,
     head: &RequestHead,

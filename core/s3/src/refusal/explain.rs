@@ -120,7 +120,8 @@ pub(super) fn state_reason(refusal: &Refusal, message: &str) -> String {
     }
 }
 
-/// Somebody has set a Deny, a lock or an expiry on purpose, so these get no command that lifts them.
+/// Somebody has set a Deny, a lock or an expiry on purpose, so these get no command that lifts
+/// them.
 pub(super) fn give_advice(refusal: &Refusal) -> String {
     match refusal {
         Refusal::Unsigned => "If the client is yours, give it an access key.".to_owned(),

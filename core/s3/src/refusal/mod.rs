@@ -32,7 +32,8 @@ pub(crate) enum Refusal {
     UnsignedHeaders {
         names: String,
     },
-    /// The node cannot tell a wrong secret from a changed request. `host` is `None` if the signature does not cover it.
+    /// The node cannot tell a wrong secret from a changed request. `host` is `None` if the
+    /// signature does not cover it.
     SignatureMismatch {
         key_id: String,
         host: Option<String>,
@@ -88,7 +89,8 @@ pub(crate) enum Refusal {
     MissingPermission(MissingGrant),
     /// The sender could read the object, but may not learn that it is absent.
     ObjectAbsent,
-    /// `statement` has the number and the action. It is `None` if this release cannot read the policy.
+    /// `statement` has the number and the action. It is `None` if this release cannot read the
+    /// policy.
     PolicyDeny {
         bucket: String,
         statement: Option<(usize, &'static str)>,
@@ -99,7 +101,8 @@ pub(crate) enum Refusal {
     /// The public access block, or the block of SSE-C.
     BlockedByBucket,
     WrongOwner,
-    /// No CORS rule allows a preflight. `mismatch` is the reason, in which the client's texts are escaped.
+    /// No CORS rule allows a preflight. `mismatch` is the reason, in which the client's texts are
+    /// escaped.
     Cors {
         bucket: String,
         origin: String,
@@ -186,7 +189,8 @@ pub(crate) fn log_refusal(cx: &Cx, request: &str, error: &S3Error, failure: &Req
     );
 }
 
-/// The log has one line per kind and minute. Each known key has its own kinds, so that no client hides another.
+/// The log has one line per kind and minute. Each known key has its own kinds, so that no client
+/// hides another.
 fn format_log_kind(error: &S3Error, cause: &str, known_key: &str) -> String {
     let operation = match error.refusal.as_deref() {
         Some(Refusal::MissingPermission(grant)) => grant.operation,

@@ -8,7 +8,8 @@ const REASON_BYTES_MAX: usize = 600;
 /// Enough to compare with a list of keys.
 const SHOWN_ID_CHARS: usize = 6;
 
-/// An unknown ID may be a secret in the wrong place. Shows at most a quarter, because imported secrets can be short.
+/// An unknown ID may be a secret in the wrong place. Shows at most a quarter, because imported
+/// secrets can be short.
 pub(crate) fn shorten_key_id(id: &str) -> String {
     let shown = id.chars().take(SHOWN_ID_CHARS.min(id.chars().count() / 4));
     let shown: String = shown.map(|c| if c.is_ascii_alphanumeric() { c } else { '?' }).collect();
@@ -36,7 +37,8 @@ pub(super) fn clean_reason(reason: &str) -> String {
     cleaned
 }
 
-/// Shortens, escapes and quotes a client's text, so that it cannot pass for a part of the sentence around it.
+/// Shortens, escapes and quotes a client's text, so that it cannot pass for a part of the sentence
+/// around it.
 pub(super) fn quote_value(value: &str) -> String {
     const VALUE_BYTES_MAX: usize = 80;
     let mut escaped = String::new();

@@ -22,9 +22,9 @@ pub struct CopySource {
     pub version: Option<Version>,
 }
 
-/// Parses `[/]bucket/key[?versionId=ID]` with the percent-encoding of forms. Like on AWS, `+` is a space. Clients
-/// rely on that: some write `+` for a space, others always escape `+`. A `?` without `versionId` belongs to the key.
-/// The source may also be a whole URL.
+/// Parses `[/]bucket/key[?versionId=ID]` with the percent-encoding of forms. Like on AWS, `+` is a
+/// space. Clients rely on that: some write `+` for a space, others always escape `+`. A `?` without
+/// `versionId` belongs to the key. The source may also be a whole URL.
 pub fn parse(header: &[u8], config: &Config) -> Result<CopySource, S3Error> {
     let malformed = || {
         S3Error::invalid_argument(
@@ -54,7 +54,8 @@ pub fn parse(header: &[u8], config: &Config) -> Result<CopySource, S3Error> {
     Ok(CopySource { bucket, key: key.to_vec(), version })
 }
 
-/// The bucket and the key in a URL; `None` for other texts. The host counts only if it names a bucket.
+/// The bucket and the key in a URL; `None` for other texts. The host counts only if it names a
+/// bucket.
 fn strip_origin(url: &[u8], config: &Config) -> Option<Vec<u8>> {
     let rest = url.strip_prefix(b"https://").or_else(|| url.strip_prefix(b"http://"))?;
     let (host, path) =
@@ -75,7 +76,8 @@ fn split_version(header: &[u8]) -> Result<(&[u8], Option<Version>), S3Error> {
     Ok((&header[..at], Some(version)))
 }
 
-/// Parses `bytes=first-last` for a source of `size` bytes. Both ends are required and must be within the source.
+/// Parses `bytes=first-last` for a source of `size` bytes. Both ends are required and must be
+/// within the source.
 pub fn parse_range(header: &[u8], size: u64) -> Result<Range<u64>, S3Error> {
     let text = String::from_utf8_lossy(header);
     let number = |digits: &str| {

@@ -12,8 +12,8 @@ use crate::error::{Code, S3Error};
 pub struct FormUpload {
     /// Names in lower case.
     pub(crate) fields: Vec<(String, String)>,
-    /// The allowed lengths of the file, or the reason why the policy refuses the form. Counts once the signature is
-    /// verified.
+    /// The allowed lengths of the file, or the reason why the policy refuses the form. Counts once
+    /// the signature is verified.
     pub(crate) policy_result: Result<Option<RangeInclusive<u64>>, S3Error>,
     pub(crate) boundary: Vec<u8>,
     /// The beginning of the file, and of what follows it.

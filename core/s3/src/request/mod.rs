@@ -1,5 +1,5 @@
-//! Parses a request into bucket, key, operation and parameters. Reads no stored data, and checks nothing that depends
-//! on the client.
+//! Parses a request into bucket, key, operation and parameters. Reads no stored data, and checks
+//! nothing that depends on the client.
 
 pub mod acl;
 pub mod copy_source;
@@ -42,12 +42,13 @@ const CONDITION_FIELDS: [&str; 4] =
 
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// A presigned URL may carry conditions and other fields as parameters. These are appended to the header fields,
-    /// unless a header field has the same name.
+    /// A presigned URL may carry conditions and other fields as parameters. These are appended to
+    /// the header fields, unless a header field has the same name.
     pub head: RequestHead,
     /// `None` for requests to the service.
     pub bucket: Option<String>,
-    /// Decoded but not normalised: valid UTF-8, 1 to 1024 bytes. `None` for requests to the service or a bucket.
+    /// Decoded but not normalised: valid UTF-8, 1 to 1024 bytes. `None` for requests to the service
+    /// or a bucket.
     pub key: Option<Vec<u8>>,
     pub query: QueryParams,
     pub op: Operation,
@@ -55,8 +56,8 @@ pub struct Request {
     pub(super) is_virtual_hosted: bool,
     /// Only for PostObject, once the form is read.
     pub(super) form: Option<Box<FormUpload>>,
-    /// Whether the upload to which the request belongs is encrypted with a key of the cluster. Only read if the policy of
-    /// the bucket depends on that.
+    /// Whether the upload to which the request belongs is encrypted with a key of the cluster. Only
+    /// read if the policy of the bucket depends on that.
     pub(super) is_upload_encrypted: bool,
     /// Whether `x-amz-acl` was made from the `x-amz-grant-*` headers.
     pub(super) is_acl_translated: bool,
@@ -64,8 +65,8 @@ pub struct Request {
     sent_header_count: usize,
 }
 
-/// Fails if the target is malformed, the key is too long, no operation has this method and these parameters, or a
-/// header or parameter is not supported.
+/// Fails if the target is malformed, the key is too long, no operation has this method and these
+/// parameters, or a header or parameter is not supported.
 pub fn parse(head: RequestHead, config: &Config) -> Result<Request, S3Error> {
     let request = parse_unchecked(head, config)?;
     check_duplicates(&request)?;
@@ -167,7 +168,8 @@ impl Request {
         self.header("authorization").is_some_and(|value| value.starts_with(b"AWS "))
     }
 
-    /// The version that the parameters name, if the operation has one. [`check_supported`] has refused anything else.
+    /// The version that the parameters name, if the operation has one. [`check_supported`] has
+    /// refused anything else.
     pub(super) fn version(&self) -> Option<Version> {
         let is_ignored = self.key.is_none()
             || self.op.creates_object()
@@ -182,7 +184,8 @@ impl Request {
         self.query.get("versionId").filter(|_| !is_ignored).and_then(Version::parse)
     }
 
-    /// The first value of a header field, or of its parameter in a presigned URL. `name` is in lower case.
+    /// The first value of a header field, or of its parameter in a presigned URL. `name` is in
+    /// lower case.
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         self.head.get(name)
     }
@@ -197,8 +200,8 @@ impl Request {
         Ok(Some(text))
     }
 
-    /// The `Content-Encoding` of the object: that of the request without `aws-chunked`, which only describes the
-    /// transfer.
+    /// The `Content-Encoding` of the object: that of the request without `aws-chunked`, which only
+    /// describes the transfer.
     pub fn content_encoding(&self) -> Option<Vec<u8>> {
         let codings =
             self.head.get_all("content-encoding").flat_map(|value| value.split(|b| *b == b','));
@@ -215,7 +218,8 @@ impl Request {
     }
 }
 
-/// Decodes the percent-encoding of a path once. Never normalises it: `.`, `..` and empty segments are parts of keys.
+/// Decodes the percent-encoding of a path once. Never normalises it: `.`, `..` and empty segments
+/// are parts of keys.
 pub(crate) fn decode_path(raw: &[u8]) -> Result<Vec<u8>, S3Error> {
     let invalid = || S3Error::new(Code::InvalidURI, "Couldn't parse the specified URI.");
     if !raw.starts_with(b"/") {
@@ -229,7 +233,8 @@ pub(crate) fn decode_path(raw: &[u8]) -> Result<Vec<u8>, S3Error> {
     Ok(path)
 }
 
-/// Splits a path-style path: `BUCKET`, `BUCKET/` or `BUCKET/KEY`. It is empty for requests to the service.
+/// Splits a path-style path: `BUCKET`, `BUCKET/` or `BUCKET/KEY`. It is empty for requests to the
+/// service.
 fn split_path(path: &[u8]) -> Result<(Option<String>, Option<Vec<u8>>), S3Error> {
     let slash = path.iter().position(|byte| *byte == b'/');
     let (bucket, rest) = match slash {
@@ -263,8 +268,8 @@ fn find_virtual_bucket(head: &RequestHead, config: &Config) -> Option<String> {
     bucket_of_host(std::str::from_utf8(head.get("host")?).ok()?, config)
 }
 
-/// Appends the conditions among the parameters to the header fields. The holder of a presigned URL must not lift them
-/// with a header.
+/// Appends the conditions among the parameters to the header fields. The holder of a presigned URL
+/// must not lift them with a header.
 fn copy_conditions_to_headers(head: &mut RequestHead, query: &QueryParams) -> Result<(), S3Error> {
     for (name, value) in query.iter() {
         let name = CONDITION_FIELDS.iter().find(|each| each.eq_ignore_ascii_case(name));
@@ -284,11 +289,13 @@ fn copy_conditions_to_headers(head: &mut RequestHead, query: &QueryParams) -> Re
     Ok(())
 }
 
-/// Appends the parameters of a presigned URL that stand for header fields. Signers move them there, because a browser
-/// that follows the URL sends no such headers. The signature covers them like the rest of the URL.
+/// Appends the parameters of a presigned URL that stand for header fields. Signers move them there,
+/// because a browser that follows the URL sends no such headers. The signature covers them like the
+/// rest of the URL.
 ///
-/// With Signature V4, checksums are excepted: signers add that of an empty body to URLs whose body they do not know, and
-/// AWS ignores it. Signature V2 does not tell a header from a parameter, so all that it signs must count in both places.
+/// With Signature V4, checksums are excepted: signers add that of an empty body to URLs whose body
+/// they do not know, and AWS ignores it. Signature V2 does not tell a header from a parameter, so
+/// all that it signs must count in both places.
 fn copy_query_to_headers(head: &mut RequestHead, query: &QueryParams) {
     let is_version_2 = query.is_sigv2();
     if !query.is_presigned() && !is_version_2 {

@@ -1,5 +1,5 @@
-//! The table of S3 operations, by their names on AWS. Routing, access control, body limits and the names in metrics and
-//! errors derive from it.
+//! The table of S3 operations, by their names on AWS. Routing, access control, body limits and the
+//! names in metrics and errors derive from it.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_Operations_Amazon_Simple_Storage_Service.html>
 
@@ -49,8 +49,8 @@ macro_rules! operations {
             $($name,)*
             /// A CORS preflight.
             Options,
-            /// A read of a setting that this store does not support. The response is that for a setting that was never
-            /// set.
+            /// A read of a setting that this store does not support. The response is that for a
+            /// setting that was never set.
             ReadUnset {
                 /// The name on AWS.
                 name: &'static str,
@@ -129,8 +129,8 @@ macro_rules! operations {
     (@ $parameter:literal) => { Some($parameter) };
 }
 
-// Columns: name, resource, method, parameter, required permission, and the maximum size of the document if it is not
-// `DOCUMENT_MAX`.
+// Columns: name, resource, method, parameter, required permission, and the maximum size of the
+// document if it is not `DOCUMENT_MAX`.
 operations! {
     supported {
         ListBuckets             Service GET    -            Signature;

@@ -5,8 +5,8 @@ use percent_encoding::percent_decode;
 
 use crate::error::{Code, S3Error};
 
-/// More parameters than any operation has, including presigned ones with many `x-amz-meta-*` fields, and few enough to
-/// sort them quickly for a signature.
+/// More parameters than any operation has, including presigned ones with many `x-amz-meta-*`
+/// fields, and few enough to sort them quickly for a signature.
 const PARAMETERS_MAX: usize = 256;
 
 /// Decoded parameters, in the order sent.

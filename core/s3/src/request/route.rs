@@ -9,8 +9,8 @@ use crate::{
     request::QueryParams,
 };
 
-/// Parameters that are no subresource even without a value: arguments of operations, and words that web pages append to
-/// links.
+/// Parameters that are no subresource even without a value: arguments of operations, and words that
+/// web pages append to links.
 const PLAIN_PARAMETERS: &[&str] = &[
     "bucket-region",
     "cachebust",
@@ -38,7 +38,8 @@ const PLAIN_PARAMETERS: &[&str] = &[
 /// Prefixes of more such parameters. AWS reserves `x-` for notes in its access logs.
 const PLAIN_PREFIXES: &[&str] = &["cache-control", "content-", "if-", "response-", "x-"];
 
-/// Parameters that only a listing of one bucket has. Some clients add `prefix` and `delimiter` to ListBuckets, too.
+/// Parameters that only a listing of one bucket has. Some clients add `prefix` and `delimiter` to
+/// ListBuckets, too.
 const LISTING_PARAMETERS: &[&str] = &["list-type", "max-keys", "uploads", "versions"];
 
 pub(super) fn find_operation(
@@ -72,7 +73,8 @@ pub(super) fn find_operation(
         let message = format!("Conflicting query string parameters: {}", named.join(", "));
         return Err(S3Error::invalid_argument("ResourceType", *second, message));
     }
-    // Otherwise, `DELETE /bucket/key?lifecycle` would delete the object, and `DELETE /bucket?uploadId=1` the bucket.
+    // Otherwise, `DELETE /bucket/key?lifecycle` would delete the object, and
+    // `DELETE /bucket?uploadId=1` the bucket.
     if has_bucket && named.is_empty() && is_write_method(&head.method) {
         let mut others = ROUTES.iter().filter(|route| is_named(route));
         if let Some(other) = others.find_map(|route| route.parameter) {
@@ -100,8 +102,9 @@ pub(super) fn find_operation(
     Ok(operation)
 }
 
-/// Refuses an unknown subresource, which would otherwise select the plain operation: `PUT key?future` would replace the
-/// object with a document. Links and forms of browsers may have any parameters, as on AWS.
+/// Refuses an unknown subresource, which would otherwise select the plain operation:
+/// `PUT key?future` would replace the object with a document. Links and forms of browsers may have
+/// any parameters, as on AWS.
 fn check_subresources(
     operation: Operation,
     head: &RequestHead,
@@ -118,8 +121,8 @@ fn check_subresources(
     }
 }
 
-/// Whether an unknown parameter is named like the subresources of S3: words that begin in lower case. Cache busters are
-/// numbers, hashes or single letters.
+/// Whether an unknown parameter is named like the subresources of S3: words that begin in lower
+/// case. Cache busters are numbers, hashes or single letters.
 fn may_be_subresource(name: &str) -> bool {
     name.len() >= "acl".len()
         && name.starts_with(|first: char| first.is_ascii_lowercase())
@@ -155,7 +158,8 @@ fn refine_operation(
         {
             Operation::Unsupported { name: "ListObjectAnnotations" }
         }
-        // The client would take the list of buckets for an empty bucket, and a sync would delete its files.
+        // The client would take the list of buckets for an empty bucket, and a sync would delete
+        // its files.
         (Operation::ListBuckets, _) if is_listing_of_objects(query) => return Err(missing_bucket()),
         (Operation::ListObjects, _) => select_list_version(query)?,
         (operation, _) => operation,
@@ -168,7 +172,8 @@ fn is_listing_of_objects(query: &QueryParams) -> bool {
     !is_login_test && LISTING_PARAMETERS.iter().any(|name| query.has(name))
 }
 
-/// The version of the listing. A parameter of the other version would list the first page again and again.
+/// The version of the listing. A parameter of the other version would list the first page again and
+/// again.
 fn select_list_version(query: &QueryParams) -> Result<Operation, S3Error> {
     let (operation, others, message): (_, &[&str], _) = match query.get("list-type") {
         Some("2") => (Operation::ListObjectsV2, &["marker"], "unsupported"),

@@ -114,7 +114,8 @@ pub(crate) fn parse_customer_key(
     Ok(Some(Secret::new(secret)))
 }
 
-/// Whether a field about encryption has a meaning for the operation. The others are refused by name.
+/// Whether a field about encryption has a meaning for the operation. The others are refused by
+/// name.
 pub(crate) fn accepts_header(op: Operation, name: &str) -> bool {
     let is_copy = op.is_copy();
     let is_upload = op.creates_object();

@@ -70,8 +70,8 @@ pub(crate) fn to_xml(tags: &Tags) -> Result<Bytes, S3Error> {
     xml::to_xml(XML_ROOT, &Tagging { tag_set: TagSet { tag: tag.collect() } })
 }
 
-/// Converts the tags of a form to the format of the header. As on AWS, an empty field and XML of another shape set none.
-/// A tag in the wrong place is refused, because it would be lost.
+/// Converts the tags of a form to the format of the header. As on AWS, an empty field and XML of
+/// another shape set none. A tag in the wrong place is refused, because it would be lost.
 pub(crate) fn to_header(document: &str) -> Result<String, S3Error> {
     if document.trim().is_empty() || xml::lacks_element(document, "Tag") {
         return Ok(String::new());

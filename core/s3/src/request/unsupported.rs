@@ -34,11 +34,13 @@ const REFUSED_PREFIXES: &[&str] = &[
 /// The ends of `x-amz-checksum-*` fields that contain no checksum.
 const CHECKSUM_OPTIONS: &[&str] = &["algorithm", "mode", "type"];
 
-/// On AWS, objects of these storage classes must be restored before they are read, or are in other systems.
+/// On AWS, objects of these storage classes must be restored before they are read, or are in other
+/// systems.
 const UNSUPPORTED_CLASSES: &[&str] =
     &["DEEP_ARCHIVE", "EXPRESS_ONEZONE", "FSX_ONTAP", "FSX_OPENZFS", "GLACIER", "OUTPOSTS", "SNOW"];
 
-/// Fields that may be repeated, because their values are lists. User metadata fields are lists, too.
+/// Fields that may be repeated, because their values are lists. User metadata fields are lists,
+/// too.
 const LIST_HEADERS: &[&str] =
     &["x-amz-object-attributes", "x-amz-optional-object-attributes", "x-amz-trailer"];
 

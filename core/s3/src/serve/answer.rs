@@ -17,7 +17,8 @@ use crate::{
 /// Sends a complete response. Returns true if it was aborted midway.
 pub async fn send_response(cx: &Cx, visit: &RequestLog, response: Response) -> bool {
     let Some(stream) = start_response(cx, &visit.id, response) else { return false };
-    // Too late for a status: the response ends before its declared length, and the shell closes the connection.
+    // Too late for a status: the response ends before its declared length, and the shell closes the
+    // connection.
     let sent = Box::pin(stream.send(cx)).await;
     sent.inspect_err(|error| log_error(cx, error, visit)).is_err()
 }
@@ -61,8 +62,8 @@ fn start_response(cx: &Cx, id: &str, Response { head, body }: Response) -> Optio
     None
 }
 
-/// Logs an error response, and keeps its reason for the trace. If the store is at fault, the line is a warning, and the
-/// node's status counts a failed request.
+/// Logs an error response, and keeps its reason for the trace. If the store is at fault, the line
+/// is a warning, and the node's status counts a failed request.
 pub(crate) fn log_error(cx: &Cx, error: &S3Error, visit: &RequestLog) {
     if error.code.is_server_fault() {
         cx.record_failure();
@@ -70,7 +71,8 @@ pub(crate) fn log_error(cx: &Cx, error: &S3Error, visit: &RequestLog) {
     log_uncounted_error(cx, error, visit);
 }
 
-/// Like [`log_error`], but without an effect on the node's status. "Not ready" is a correct answer to a health check.
+/// Like [`log_error`], but without an effect on the node's status. "Not ready" is a correct answer
+/// to a health check.
 pub(super) fn log_uncounted_error(cx: &Cx, error: &S3Error, visit: &RequestLog) {
     if error.code == Code::NotModified {
         return;

@@ -45,7 +45,8 @@ const INVALID_LABEL: &str = "Invalid";
 /// The operation in metrics and logs of a health check.
 const HEALTH_LABEL: &str = "Health";
 
-/// Responds exactly once on every path. Errors are XML documents, and responses to HEAD have no body.
+/// Responds exactly once on every path. Errors are XML documents, and responses to HEAD have no
+/// body.
 pub async fn serve_request(cx: Cx, head: RequestHead) {
     let cx = &cx;
     let visit = RequestLog::begin(cx, &head);
@@ -76,8 +77,8 @@ pub async fn serve_request(cx: Cx, head: RequestHead) {
     visit.end(cx, Api::S3, context.operation, status, is_aborted);
 }
 
-/// Refuses a browser's request at an overloaded node. Its page sees the status and the pause only with CORS headers, and
-/// after a successful preflight. Reads only this node's copy of the rules.
+/// Refuses a browser's request at an overloaded node. Its page sees the status and the pause only
+/// with CORS headers, and after a successful preflight. Reads only this node's copy of the rules.
 pub(crate) async fn refuse_cors_request(cx: Cx, head: RequestHead, mut error: S3Error) {
     let cx = &cx;
     let headers = find_allow_headers(cx, &head).await.unwrap_or_default();
@@ -106,8 +107,9 @@ async fn find_allow_headers(cx: &Cx, head: &RequestHead) -> Option<cors::CorsHea
     }
 }
 
-/// Runs a request that the console has signed with an access key, like one of any other client. Refuses requests
-/// without a signature. Also returns the ID of the key, and names the request in `operation`.
+/// Runs a request that the console has signed with an access key, like one of any other client.
+/// Refuses requests without a signature. Also returns the ID of the key, and names the request in
+/// `operation`.
 pub fn handle_signed_request<'a>(
     cx: &'a Cx,
     head: RequestHead,
@@ -223,7 +225,8 @@ async fn read_claim(
         return Err(S3Error::not_implemented(name));
     }
     let claim = if request.op == Operation::Options {
-        // Browsers do not sign preflights, but these have the parameters of the presigned request that follows.
+        // Browsers do not sign preflights, but these have the parameters of the presigned request
+        // that follows.
         None
     } else if !auth::is_unsigned(request) {
         let claim = auth::parse_claim(request, cx.now().wall, &cx.view().config);
@@ -236,8 +239,8 @@ async fn read_claim(
     Ok(claim)
 }
 
-/// Authorises a request, and then checks its headers and parameters, in this order, as AWS does. Reads no body, and can
-/// be repeated.
+/// Authorises a request, and then checks its headers and parameters, in this order, as AWS does.
+/// Reads no body, and can be repeated.
 pub(crate) async fn authorize_call(cx: &Cx, call: &mut S3Call) -> Result<(), S3Error> {
     history::set_target(cx, call);
     let S3Call { request, signer, bucket, .. } = call;
@@ -259,7 +262,8 @@ pub(crate) async fn authorize_call(cx: &Cx, call: &mut S3Call) -> Result<(), S3E
     Ok(())
 }
 
-/// Decides by the ACL and the tags of the object. The call keeps its row, so the operation needs no second read.
+/// Decides by the ACL and the tags of the object. The call keeps its row, so the operation needs no
+/// second read.
 async fn authorize_object(cx: &Cx, call: &mut S3Call) -> Result<(), S3Error> {
     let op = call.request.op;
     let read_at = cx.now().wall;
@@ -311,8 +315,8 @@ impl RequestContext {
         Self { operation: INVALID_LABEL, cors_request, bucket: None, bucket_row: None }
     }
 
-    /// Finds the CORS rules for a request that has failed before its bucket was resolved. Reads this node's copy only, so
-    /// that no error response waits for other nodes.
+    /// Finds the CORS rules for a request that has failed before its bucket was resolved. Reads
+    /// this node's copy only, so that no error response waits for other nodes.
     async fn load_bucket_row(&mut self, cx: &Cx, visit: &RequestLog) {
         let (None, Some(name)) = (&self.bucket_row, &self.bucket) else { return };
         match find_bucket_locally(cx, name).await {

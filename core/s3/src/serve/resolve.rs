@@ -1,7 +1,7 @@
 //! Finds the access key and the bucket of a request, and verifies its signature.
 //!
-//! This node's copy of their rows may lag behind. A refusal needs a quorum. So does a permission, while this node may have
-//! missed a revocation.
+//! This node's copy of their rows may lag behind. A refusal needs a quorum. So does a permission,
+//! while this node may have missed a revocation.
 
 use mews_base::id::Tenant;
 use mews_cluster::{
@@ -71,7 +71,8 @@ impl Resolver {
         access::check_owner(cx, (request, access::OWNER_HEADER), bucket.as_ref(), source).await
     }
 
-    /// Whether the verdict on the call stands. If not, [`Resolver::resolve_call`] reads newer rows next.
+    /// Whether the verdict on the call stands. If not, [`Resolver::resolve_call`] reads newer rows
+    /// next.
     pub(super) async fn is_final(
         &mut self,
         cx: &Cx,
@@ -132,8 +133,8 @@ impl Resolver {
         Ok(may_have_changed.then_some(Reading::AfterCreation))
     }
 
-    /// Whether the creation of the request's bucket may have granted permissions that a quorum did not have yet.
-    /// Anti-entropy can deliver a bucket's name before them.
+    /// Whether the creation of the request's bucket may have granted permissions that a quorum did
+    /// not have yet. Anti-entropy can deliver a bucket's name before them.
     async fn may_have_new_grant(&self, cx: &Cx, call: &S3Call) -> Result<bool, PeerError> {
         match finish_bucket_creation(cx, call).await {
             Ok(true) => return Ok(true),
@@ -217,8 +218,8 @@ async fn finish_bucket_creation(cx: &Cx, call: &S3Call) -> Result<bool, PeerErro
     }
 }
 
-/// Limits how often other nodes are asked on behalf of unauthenticated clients. This node has refused the request with
-/// `error`. See [`lookups`](mews_cluster::node::lookups).
+/// Limits how often other nodes are asked on behalf of unauthenticated clients. This node has
+/// refused the request with `error`. See [`lookups`](mews_cluster::node::lookups).
 async fn check_lookup_limit(cx: &Cx, key: Option<String>, error: S3Error) -> Result<(), S3Error> {
     let is_signed = key.is_some();
     let lookup = cx.ask(control::LookUp(key)).await;
@@ -233,7 +234,8 @@ async fn check_lookup_limit(cx: &Cx, key: Option<String>, error: S3Error) -> Res
     }
 }
 
-/// Whether a refusal may be due to a key, a permission or a bucket that is too new for this node's copy.
+/// Whether a refusal may be due to a key, a permission or a bucket that is too new for this node's
+/// copy.
 fn may_be_stale_refusal(code: Code) -> bool {
     matches!(
         code,

@@ -1,4 +1,5 @@
-//! The work of a request grows no faster than its size. These tests count steps and reads, not time.
+//! The work of a request grows no faster than its size. These tests count steps and reads, not
+//! time.
 
 use std::sync::Arc;
 

@@ -102,7 +102,8 @@ fn prepare_long_request(host: &mut Host, root: &str) -> Req {
     }
 }
 
-/// Checks that an early answer has neither an element nor an end. Returns the status and the code of its failure.
+/// Checks that an early answer has neither an element nor an end. Returns the status and the code
+/// of its failure.
 fn read_break(reply: &Reply) -> String {
     let rest = reply.text().strip_prefix(DECLARATION).expect("the declaration comes first");
     assert!(reply.is_unfinished, "{rest}");

@@ -4,8 +4,8 @@ use mews_core::testing::{Host, Req};
 
 use crate::{bucket, copy, list, multipart, object, serve};
 
-/// A handler stays boxed until its request ends. With thousands of connections, the size of handlers determines the
-/// memory of idle ones.
+/// A handler stays boxed until its request ends. With thousands of connections, the size of
+/// handlers determines the memory of idle ones.
 const FUTURE_SIZE_MAX: usize = 4608;
 
 #[test]

@@ -1,7 +1,7 @@
 //! What a principal learns and changes stays within what it was given.
 //!
-//! The same requests go to two stores that differ only in secrets, and must get the same responses. Afterwards, all
-//! state that the principal may not change is unchanged.
+//! The same requests go to two stores that differ only in secrets, and must get the same responses.
+//! Afterwards, all state that the principal may not change is unchanged.
 
 use mews_base::seed::Seed;
 use mews_core::testing::{Host, Reply, Req};
@@ -136,8 +136,8 @@ impl Fixture {
     }
 }
 
-/// Each operation on each object, with each parameter and header that refers to other data. `guess` is the secret of
-/// one store.
+/// Each operation on each object, with each parameter and header that refers to other data. `guess`
+/// is the secret of one store.
 fn list_requests(store: &Fixture, guess: &str) -> Vec<Req> {
     let etag = format!("\"{}\"", hex::encode(digest::md5(guess.as_bytes())));
     let mut requests = Vec::new();

@@ -73,7 +73,8 @@ fn get_ok(host: &mut Host, target: &str) -> Vec<u8> {
     reply.body
 }
 
-/// Returns the effects since the last call, one per line, without those that every request starts with.
+/// Returns the effects since the last call, one per line, without those that every request starts
+/// with.
 fn take_trace(host: &mut Host) -> String {
     let mut lines = std::mem::take(&mut host.trace);
     lines.retain(|line| line != "Read access_key alias" && line != "Read bucket");

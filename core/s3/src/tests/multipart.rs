@@ -311,7 +311,8 @@ fn a_part_replaced_during_completion_is_never_lost() {
         put_part(&mut host, "/bucket/k", &upload, 1, again);
         while running.step(&mut host) {}
         assert_eq!(running.reply.outcome(), expected);
-        // The data of the first attempt is queued to be dropped, so the object must name that of the second.
+        // The data of the first attempt is queued to be dropped, so the object must name that of
+        // the second.
         let dropped = queued_jobs(&host).into_iter().find_map(|job| match job {
             QueueItem::DropPart { data, .. } => Some(data),
             QueueItem::DropData { .. }

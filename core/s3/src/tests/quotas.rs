@@ -92,8 +92,8 @@ fn quota_counts_writes_made_during_an_upload() {
     assert_eq!(host.send(Req::get("/bucket/slow")).outcome(), "404 NoSuchKey");
 }
 
-/// Uploads after their last quota check do not count each other. The bucket exceeds its quota at most by these, and
-/// then refuses further writes.
+/// Uploads after their last quota check do not count each other. The bucket exceeds its quota at
+/// most by these, and then refuses further writes.
 #[test]
 fn quota_is_exceeded_at_most_by_concurrent_uploads() {
     for in_flight in [1, 3] {

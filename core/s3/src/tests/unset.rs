@@ -5,7 +5,8 @@ use mews_store::table::access::Permissions;
 
 use super::{access::set_permissions, put_ok};
 
-/// Returns the response of each target as a client sees it: the outcome, and the content of the document if any.
+/// Returns the response of each target as a client sees it: the outcome, and the content of the
+/// document if any.
 fn format_responses(host: &mut Host, targets: &[&str]) -> String {
     let mut text = String::new();
     for target in targets {

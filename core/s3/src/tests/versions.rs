@@ -39,7 +39,8 @@ fn delete_ok(host: &mut Host, target: &str) -> Reply {
     reply
 }
 
-/// One line for each entry of the listing: key, id (the position in `ids`), and whether it is the latest.
+/// One line for each entry of the listing: key, id (the position in `ids`), and whether it is the
+/// latest.
 fn list_entries(host: &mut Host, query: &str, ids: &[&str]) -> String {
     let reply = host.send(Req::get(&format!("/bucket?versions{query}")));
     assert_eq!(reply.outcome(), "200", "{}", reply.text());

@@ -1,5 +1,5 @@
-//! Writes a deleted version again, as a conditional PUT would. So quotas, object lock, events and resharding apply, and no
-//! concurrent write is lost.
+//! Writes a deleted version again, as a conditional PUT would. So quotas, object lock, events and
+//! resharding apply, and no concurrent write is lost.
 //!
 //! Nothing is decrypted: a cipher depends only on the key and the salt, which the new row keeps.
 
@@ -142,7 +142,8 @@ impl UndoWriter {
         })
     }
 
-    /// Returns whether the bucket has changed so that the outcome of a write of this key does not count.
+    /// Returns whether the bucket has changed so that the outcome of a write of this key does not
+    /// count.
     async fn refresh_row(
         &mut self,
         cx: &Cx,
@@ -167,8 +168,8 @@ impl UndoWriter {
         Ok(false)
     }
 
-    /// Aborts the upload of an attempt that does not count. It is still open if its completion was proposed and then
-    /// refused, or if resharding has copied it before its end.
+    /// Aborts the upload of an attempt that does not count. It is still open if its completion was
+    /// proposed and then refused, or if resharding has copied it before its end.
     async fn abandon_attempt(&mut self, cx: &Cx, key: &[u8], id: VersionId) {
         match self.wait_for_key(cx, key).await {
             Ok(()) => self.abandon_upload(cx, key, id).await,
@@ -184,7 +185,8 @@ impl UndoWriter {
     }
 }
 
-/// An object with parts gets an upload with the ID `new_upload`, unless it continues an earlier one.
+/// An object with parts gets an upload with the ID `new_upload`, unless it continues an earlier
+/// one.
 async fn write_object(
     cx: &Cx,
     call: &S3Call,

@@ -1,7 +1,8 @@
 //! Brings an object with parts back through an upload of its own, with the old parts.
 //!
-//! Parts with open intents would not do: a proposal protects only a single block list from the intents job. An upload also
-//! keeps the parts of a very large object from one page of the undo to the next.
+//! Parts with open intents would not do: a proposal protects only a single block list from the
+//! intents job. An upload also keeps the parts of a very large object from one page of the undo to
+//! the next.
 
 use mews_base::{id::VersionId, time::Stamp};
 use mews_cluster::{flow::Window, quorum, task::Cx};
@@ -34,7 +35,8 @@ use crate::{
     },
 };
 
-/// The initiator of the uploads of an undo. No access key has such an ID, so no upload of a client is taken for one.
+/// The initiator of the uploads of an undo. No access key has such an ID, so no upload of a client
+/// is taken for one.
 const INITIATOR: &str = "mews undo";
 
 /// See [`CHUNK_BYTES`](mews_domain::undo::blocks::CHUNK_BYTES): each has that many bytes in flight.
@@ -76,7 +78,8 @@ pub(super) async fn upload_again(
     Ok(UploadEnd::Written(report.result))
 }
 
-/// Continues the earlier upload if it is for the same object, or else creates one. Also returns its parts.
+/// Continues the earlier upload if it is for the same object, or else creates one. Also returns its
+/// parts.
 async fn open_upload(
     cx: &Cx,
     call: &S3Call,
@@ -110,7 +113,8 @@ async fn open_upload(
     }
 }
 
-/// Adds the parts that `stored` lacks. Returns false if the deadline has passed before the last one.
+/// Adds the parts that `stored` lacks. Returns false if the deadline has passed before the last
+/// one.
 async fn copy_parts(
     upload: &Upload,
     attempt: &RestoreAttempt<'_>,
@@ -137,7 +141,8 @@ async fn copy_parts(
         {
             window.push(copy_part(upload, reader, part, replaced));
         }
-        // Also after a failure: a dropped future would leave an open intent, which stays until this process ends.
+        // Also after a failure: a dropped future would leave an open intent, which stays until this
+        // process ends.
         match window.next_ready().await {
             Some(Ok((number, row))) => {
                 let encoded = Stored::Sound(table::encode(&row));

@@ -8,7 +8,8 @@ use mews_http::{RequestHead, ResponseHead, host};
 
 const CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 
-/// The token of a request that may come from an authority. Buckets may have objects at such paths, too.
+/// The token of a request that may come from an authority. Buckets may have objects at such paths,
+/// too.
 pub fn find_token<'a>(head: &'a RequestHead, view: &View) -> Option<&'a str> {
     let path = head.path_and_query().0;
     let token = std::str::from_utf8(path).ok()?.strip_prefix(CHALLENGE_PREFIX)?;

@@ -155,7 +155,8 @@ impl PageRequest {
         }
     }
 
-    /// Redirects to the same path with a trailing slash, so that relative links in the folder's index document work.
+    /// Redirects to the same path with a trailing slash, so that relative links in the folder's
+    /// index document work.
     fn redirect_to_folder(&self) -> Response {
         let (path, query) = self.call.request.head.path_and_query();
         // Browsers would read a path with two leading slashes as a host (RFC 3986, section 4.2).
@@ -220,7 +221,8 @@ fn redirect_to(status: u16, location: impl AsRef<[u8]>) -> Response {
     Response::empty(status).header("location", location)
 }
 
-/// Sets the status of an object that replaces another one or an error page. Redirects of the object stay.
+/// Sets the status of an object that replaces another one or an error page. Redirects of the object
+/// stay.
 fn with_status(mut response: Response, status: u16) -> Response {
     let head = &mut response.head;
     if head.status == 200 && status != 200 {

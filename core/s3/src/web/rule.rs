@@ -2,12 +2,13 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/how-to-page-redirect.html>
 //!
-//! Rules without an error status apply before any object is read. Rules with one apply once a request has resulted in
-//! that error. The first matching rule wins. The query of the request is dropped.
+//! Rules without an error status apply before any object is read. Rules with one apply once a
+//! request has resulted in that error. The first matching rule wins. The query of the request is
+//! dropped.
 //!
-//! A redirect to the requested host is a path. It never begins with two slashes, whatever the key, because browsers
-//! treat that as another host. A redirect to another host without a protocol keeps that of the browser: a proxy in
-//! front of this server may speak TLS.
+//! A redirect to the requested host is a path. It never begins with two slashes, whatever the key,
+//! because browsers treat that as another host. A redirect to another host without a protocol keeps
+//! that of the browser: a proxy in front of this server may speak TLS.
 
 use mews_cluster::view::Ports;
 use mews_domain::website;
@@ -20,7 +21,8 @@ use crate::list::page::URL_ENCODE_SET;
 /// The default status of a redirect, as on AWS.
 pub const DEFAULT_REDIRECT: u16 = 301;
 
-/// Characters to escape in the text of a rule. It may have its own query or fragment, such as `resize?key=` and `#!/`.
+/// Characters to escape in the text of a rule. It may have its own query or fragment, such as
+/// `resize?key=` and `#!/`.
 const RULE_TEXT_ESCAPES: &AsciiSet = &URL_ENCODE_SET
     .remove(b'!')
     .remove(b'#')
@@ -59,8 +61,8 @@ pub enum RoutingAction {
     },
 }
 
-/// The action for a key before any object is read. `key` is the decoded path without its first slash. `host` is that of
-/// the request, with its port.
+/// The action for a key before any object is read. `key` is the decoded path without its first
+/// slash. `host` is that of the request, with its port.
 pub fn route_request(site: &Website, key: &[u8], host: &str) -> Option<RoutingAction> {
     if let Some(RedirectAll { host, protocol }) = &site.redirect_all {
         let location = build_location(*protocol, Some(host), "", &escape_key(key));
@@ -81,7 +83,8 @@ pub fn is_https_upgrade(rule: &RoutingRule, host: &str) -> bool {
         && rule.host.as_ref().is_none_or(|own| own.eq_ignore_ascii_case(host))
 }
 
-/// The origin for HTTPS. Unless the visitor has named this node's port, a router or a proxy provides the usual ones.
+/// The origin for HTTPS. Unless the visitor has named this node's port, a router or a proxy
+/// provides the usual ones.
 pub fn build_https_origin(host: &str, ports: Ports) -> String {
     let is_direct = ports.http.is_some_and(|port| host.ends_with(&format!(":{port}")));
     let port = ports.tls.filter(|port| is_direct && *port != 443);
@@ -124,7 +127,8 @@ fn apply_rule(rule: &RoutingRule, key: &[u8], host: &str) -> RoutingAction {
     RoutingAction::Redirect { status, location }
 }
 
-/// The URL of a path on the host of the rule, or else on that of the request. `path` has no leading slash.
+/// The URL of a path on the host of the rule, or else on that of the request. `path` has no leading
+/// slash.
 fn build_location(
     protocol: Option<Protocol>,
     host: Option<&str>,

@@ -11,7 +11,8 @@ pub(crate) struct ChecksumXml {
 }
 
 impl ChecksumXml {
-    /// The checksum of an object, with its type. `parts` is the number of parts of a multipart object.
+    /// The checksum of an object, with its type. `parts` is the number of parts of a multipart
+    /// object.
     pub fn of_object(checksum: Option<&Checksum>, parts: Option<u16>) -> Self {
         let value = checksum.map(|checksum| (checksum.algorithm, checksum.to_base64(parts)));
         Self { value, scope: checksum.map(|checksum| checksum.scope) }

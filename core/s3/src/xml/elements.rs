@@ -1,5 +1,5 @@
-//! Reads long XML lists one element at a time. Memory is bounded by the longest element and by what the caller keeps.
-//! Other tasks run between two pieces of the document.
+//! Reads long XML lists one element at a time. Memory is bounded by the longest element and by what
+//! the caller keeps. Other tasks run between two pieces of the document.
 
 use std::time::Duration;
 

@@ -47,7 +47,8 @@ impl Clients {
                     | ClientRequest::SetLegalHold(..)
             ) || (self.workload.legal_holds
                 && matches!(pending.s3_op, ClientRequest::DeleteVersion(..)));
-            // If two replicas disagree about a write, and the third refuses it for its old rules, none can decide.
+            // If two replicas disagree about a write, and the third refuses it for its old rules,
+            // none can decide.
             let may_stay_undecided = pending.meets_new_rules || self.workload.duplicate_every > 0;
             let contended = contended
                 || (self.workload.null_versions && response.is_error(ObjectError::RulesChanged))
@@ -72,7 +73,8 @@ impl Clients {
             && (status == 200 && is_second
                 || status == 404 && (is_second || self.is_waiting(client)))
         {
-            // The duplicate request ends the upload. This one may or may not have written the object, too.
+            // The duplicate request ends the upload. This one may or may not have written the
+            // object, too.
             return Some(client);
         }
         if status / 100 == 2
@@ -290,7 +292,8 @@ impl Clients {
         Ok(())
     }
 
-    /// Whether the source of a part was missing, or was an object that ends before the requested range does.
+    /// Whether the source of a part was missing, or was an object that ends before the requested
+    /// range does.
     fn is_source_missing(&self, range: Option<(usize, usize)>, response: &HttpResponse) -> bool {
         if xml_texts(&String::from_utf8_lossy(&response.body), "Code") == ["NoSuchKey"] {
             return true;
@@ -342,7 +345,8 @@ impl Clients {
         }
     }
 
-    /// The bytes of an object, or of a range of it, with this MD5: usually one of [`COPY_SOURCES`] or the latest.
+    /// The bytes of an object, or of a range of it, with this MD5: usually one of [`COPY_SOURCES`]
+    /// or the latest.
     fn find_by_etag(&self, range: Option<(usize, usize)>, etag: &str) -> Option<Vec<ContentSlice>> {
         let sources = self.sent_bytes.values().take(COPY_SOURCES.len());
         sources.chain(self.sent_bytes.values().rev()).find_map(|slices| {

@@ -58,7 +58,8 @@ impl Clients {
 
     /// Chooses whether a client sends its request once more, as after a timeout.
     pub fn choose_duplicate(&mut self, s3_op: &ClientRequest) -> bool {
-        // The duplicate could copy different bytes, and the client would not know which the part has.
+        // The duplicate could copy different bytes, and the client would not know which the part
+        // has.
         let may_differ = matches!(s3_op, ClientRequest::PartCopy(.., Some(_)));
         let every = self.workload.duplicate_every;
         if every == 0 || may_differ || !self.rng.one_in(every) || !s3_op.is_write() {

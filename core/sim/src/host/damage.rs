@@ -1,4 +1,5 @@
-//! Failing disks of a host: outages and lasting damage. The checkers look at the disks without the node's noticing.
+//! Failing disks of a host: outages and lasting damage. The checkers look at the disks without the
+//! node's noticing.
 
 use std::{
     cell::RefCell,
@@ -42,8 +43,8 @@ pub(super) struct DamageRecord {
     pub(super) is_database_damaged: bool,
     /// The rows with a flipped bit, and their sound values.
     pub(super) flipped_rows: BTreeMap<(Table, Vec<u8>), Vec<u8>>,
-    /// The payloads of small objects whose rows have had a flipped bit. A write that replaces such a row cannot know its
-    /// payload, which therefore stays.
+    /// The payloads of small objects whose rows have had a flipped bit. A write that replaces such
+    /// a row cannot know its payload, which therefore stays.
     stranded_payloads: BTreeSet<Vec<u8>>,
     /// A copy of the database without its bad pages, and the disk's step at which it was made.
     sound_copy: RefCell<Option<(u64, Database)>>,
@@ -115,8 +116,8 @@ impl Host {
         world.trace.record(world.now, format_args!("host {}: {dir} works again", self.number));
     }
 
-    /// Chooses a row of one of these tables, and the damage to it. `None` if they are empty, or the database takes no
-    /// checkpoint.
+    /// Chooses a row of one of these tables, and the damage to it. `None` if they are empty, or the
+    /// database takes no checkpoint.
     pub(crate) fn plan_damage(
         &self,
         fault: DiskFault,
@@ -223,8 +224,8 @@ impl Host {
         }
     }
 
-    /// [`PlantedFault::RemovedRottenRow`](crate::fault::PlantedFault::RemovedRottenRow): removes the rows with a flipped bit
-    /// that this scan would meet, once the store has grown.
+    /// [`PlantedFault::RemovedRottenRow`](crate::fault::PlantedFault::RemovedRottenRow): removes
+    /// the rows with a flipped bit that this scan would meet, once the store has grown.
     pub(super) fn remove_rotten_rows(&self, world: &World, effect: &Effect) {
         let Effect::At(_, PeerEffect::Read(Read::Scan { table, .. })) = effect else { return };
         let (Some(view), Some((db, _))) = (self.view(), self.stores()) else { return };
@@ -236,8 +237,8 @@ impl Host {
         db.commit(&[Batch::new(world.true_time(), ops.collect())]).expect("only a row is damaged");
     }
 
-    /// Reads the rows of the running node as if its metadata disk were sound. A read of its own database would find the
-    /// damage for it.
+    /// Reads the rows of the running node as if its metadata disk were sound. A read of its own
+    /// database would find the damage for it.
     pub(crate) fn inspect<R>(
         &self,
         read: impl FnOnce(&dyn Snapshot) -> Result<R, StoreError>,
@@ -259,8 +260,8 @@ impl Host {
         cached.insert((step, copy)).1.read(read).map_err(|error| failed(error.to_string()))
     }
 
-    /// The rows of a table, by [`Host::inspect`]. A row with a flipped bit has its sound value. The payload that the
-    /// replacement of such a row has left is not among them.
+    /// The rows of a table, by [`Host::inspect`]. A row with a flipped bit has its sound value. The
+    /// payload that the replacement of such a row has left is not among them.
     pub(crate) fn read_rows(&self, table: Table) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
         let mut rows = self.read_all_rows(table)?;
         let stranded = &self.damage.stranded_payloads;

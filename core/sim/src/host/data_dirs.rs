@@ -156,7 +156,8 @@ impl Host {
         write().map_err(|error| DirProblem::Failed(error.to_string()).explain(dir))
     }
 
-    /// Whether the node has started without a directory, and will not restart by itself to use it. Its log says so.
+    /// Whether the node has started without a directory, and will not restart by itself to use it.
+    /// Its log says so.
     pub(crate) fn asks_for_restart(&self) -> bool {
         let mut left_out = self.process.iter().flat_map(|process| &process.left_out);
         left_out.any(|(_, problem)| problem.needs_restart())
@@ -187,7 +188,8 @@ impl Host {
         SpaceReserve::new(self.disk(), METADATA_DIR, None).admit(batch)
     }
 
-    /// The worst case of a hung directory: it holds up all work on block files, until the block store skips it.
+    /// The worst case of a hung directory: it holds up all work on block files, until the block
+    /// store skips it.
     pub(super) fn is_held_up_by_disk(&mut self, event: &HostEvent) -> bool {
         if self.options.data_dirs.is_none() {
             return false;

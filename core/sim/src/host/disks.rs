@@ -18,8 +18,9 @@ pub struct HostSnapshot {
     has_key: bool,
 }
 
-/// A database that `mewsd restore` accepts: a snapshot of the metadata, or the database that a restore has replaced. It
-/// is independent of its host, and can be restored on any host, any number of times.
+/// A database that `mewsd restore` accepts: a snapshot of the metadata, or the database that a
+/// restore has replaced. It is independent of its host, and can be restored on any host, any number
+/// of times.
 #[derive(Clone)]
 pub struct DatabaseSnapshot(DatabaseDisk);
 
@@ -41,8 +42,8 @@ impl Host {
         self.disk = Arc::new(SimDisk::new(self.options.fault));
     }
 
-    /// Copies the database with all its commits, as `mews meta snapshot` does; also while the host is off. No blocks are
-    /// held for the copy.
+    /// Copies the database with all its commits, as `mews meta snapshot` does; also while the host
+    /// is off. No blocks are held for the copy.
     ///
     /// # Errors
     /// There is no database, or it does not open.
@@ -53,9 +54,10 @@ impl Host {
         self.database_disk.copy_without_journal(self.deletion_delays()).map(DatabaseSnapshot)
     }
 
-    /// `mewsd restore`: replaces the database of a host that is off; the other data on the disks stays. Returns the database
-    /// that it sets aside, if there was one. The next start is refused without [`Host::adopt_data_once`] if the data disk
-    /// belongs to another node or database by now.
+    /// `mewsd restore`: replaces the database of a host that is off; the other data on the disks
+    /// stays. Returns the database that it sets aside, if there was one. The next start is refused
+    /// without [`Host::adopt_data_once`] if the data disk belongs to another node or database by
+    /// now.
     ///
     /// # Errors
     /// The snapshot is not a sound database. Nothing is replaced then.
@@ -102,9 +104,9 @@ impl Host {
         }
     }
 
-    /// Deletes the metadata directory: database, journal, layout and peers. The block files stay, so the next start is
-    /// refused unless a snapshot is restored or the data is adopted. Unless it `keeps_key`, the host is a new node, with
-    /// another [`Host::node`].
+    /// Deletes the metadata directory: database, journal, layout and peers. The block files stay,
+    /// so the next start is refused unless a snapshot is restored or the data is adopted. Unless it
+    /// `keeps_key`, the host is a new node, with another [`Host::node`].
     pub fn lose_metadata(&mut self, world: &mut World, keeps_key: bool) {
         assert!(self.process.is_none(), "it is running");
         world.stats.losses += 1;
@@ -119,7 +121,8 @@ impl Host {
         }
     }
 
-    /// Deletes the journal, or overwrites it with these bytes. The database then lacks the commits since its last checkpoint.
+    /// Deletes the journal, or overwrites it with these bytes. The database then lacks the commits
+    /// since its last checkpoint.
     ///
     /// # Errors
     /// The disk has failed.
@@ -133,8 +136,8 @@ impl Host {
         replaced.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Deletes the database, but neither the small files beside it nor the block files. The operator knows that, and
-    /// confirms it.
+    /// Deletes the database, but neither the small files beside it nor the block files. The
+    /// operator knows that, and confirms it.
     pub fn lose_database(&mut self, world: &mut World) {
         assert!(self.process.is_none(), "it is running");
         world.stats.losses += 1;
@@ -180,7 +183,8 @@ impl Host {
         self.disk = Arc::new(SimDisk::new(self.options.fault));
     }
 
-    /// The operator has moved the blocks to a new disk, and has left the daily snapshots on the old one.
+    /// The operator has moved the blocks to a new disk, and has left the daily snapshots on the old
+    /// one.
     pub(crate) fn lose_daily_snapshots(&mut self, world: &mut World) {
         assert!(self.process.is_none(), "it is running");
         world.trace.record(world.now, format_args!("host {} loses its snapshots", self.number));

@@ -39,7 +39,8 @@ impl Host {
         Some(Pieces::forge(range, bytes.into()))
     }
 
-    /// The number of these bytes that the client takes, and the rest if its download must shrink before the end.
+    /// The number of these bytes that the client takes, and the rest if its download must shrink
+    /// before the end.
     pub(super) fn draw_shrinking(
         &self,
         world: &mut World,

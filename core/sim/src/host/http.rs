@@ -50,7 +50,8 @@ impl HttpResponse {
         self
     }
 
-    /// Gives an early answer the status and the document of its failure, so that the checks judge the cause.
+    /// Gives an early answer the status and the document of its failure, so that the checks judge
+    /// the cause.
     fn apply_late_failure(&mut self) {
         if let Some(failure) = mews_core::s3::early_answer::find_late_failure(&self.body) {
             self.head.status = failure.status;

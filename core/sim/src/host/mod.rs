@@ -1,9 +1,10 @@
-//! A simulated machine. It runs the core's `Node` and its tasks on virtual time, with a database and the real block
-//! store on disks that lose unsynced data. The seed determines the order and the delays of all effects.
+//! A simulated machine. It runs the core's `Node` and its tasks on virtual time, with a database
+//! and the real block store on disks that lose unsynced data. The seed determines the order and the
+//! delays of all effects.
 //!
-//! The host works in the same stages as the daemons: reads use snapshots, one writer groups commits, and blocks are
-//! stored in groups before their rows. Each stage is an event. A
-//! crash may come before any event, or during it.
+//! The host works in the same stages as the daemons: reads use snapshots, one writer groups
+//! commits, and blocks are stored in groups before their rows. Each stage is an event. A crash may
+//! come before any event, or during it.
 
 mod damage;
 mod data_dirs;

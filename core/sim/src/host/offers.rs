@@ -1,9 +1,12 @@
-//! The daily snapshots that the status of a host offers for an export, and the check of [`EXPORTS_WHOLE`].
+//! The daily snapshots that the status of a host offers for an export, and the check of
+//! [`EXPORTS_WHOLE`].
 //!
-//! The check reads no row of a hold. It compares the files on the disk with those that were there for the snapshot.
+//! The check reads no row of a hold. It compares the files on the disk with those that were there
+//! for the snapshot.
 //!
-//! Only a tight disk excuses the loss of a block or of the file of an offered snapshot, and the status must then admit the
-//! yield. Whether a disk is tight is read from the simulated disk, not from the node.
+//! Only a tight disk excuses the loss of a block or of the file of an offered snapshot, and the
+//! status must then admit the yield. Whether a disk is tight is read from the simulated disk, not
+//! from the node.
 
 use std::{cell::RefCell, collections::BTreeSet, ops::Range, time::Duration};
 
@@ -36,18 +39,21 @@ const REPORT_TIME_MAX: Duration = Duration::from_secs(10);
 /// A longer gap between two checks means that the host was suspended.
 const CHECK_GAP_MAX: Duration = Duration::from_secs(1);
 
-/// A daily snapshot on the disk. The status offers it a moment after it was made, and withdraws it before its removal.
+/// A daily snapshot on the disk. The status offers it a moment after it was made, and withdraws it
+/// before its removal.
 pub(super) struct Offer {
     /// The true times at which the database had its rows: when it was made, and at each renewal.
     current_at: Vec<Instant>,
     rows: MapStore,
-    /// The blocks that it refers to, and that the host had. Those that a fault has destroyed since are not among them.
+    /// The blocks that it refers to, and that the host had. Those that a fault has destroyed since
+    /// are not among them.
     blocks: BTreeSet<Hash>,
     /// The first of them that the node has deleted.
     deleted: Option<Hash>,
     /// The time since a data disk of the host was last seen tight.
     since_tight: Option<RunningTime>,
-    /// How long the status has offered the snapshot since an excused loss, without admitting the yield.
+    /// How long the status has offered the snapshot since an excused loss, without admitting the
+    /// yield.
     unreported_yield: Option<RunningTime>,
 }
 
@@ -71,7 +77,8 @@ impl RunningTime {
     }
 }
 
-/// Whether a disk is over 85 % full. A disaster fills a disk by giving it the size 0, of which no share is in use.
+/// Whether a disk is over 85 % full. A disaster fills a disk by giving it the size 0, of which no
+/// share is in use.
 fn is_tight(Space { total, available }: Space) -> bool {
     available == 0 || is_nearly_full(total.saturating_sub(available), available)
 }
@@ -113,7 +120,8 @@ impl Host {
         }
     }
 
-    /// Call when a snapshot is verified. It stands for the present only if the database has exactly its rows.
+    /// Call when a snapshot is verified. It stands for the present only if the database has exactly
+    /// its rows.
     pub(super) fn record_renewal(&mut self, world: &World, id: SnapshotId) {
         let Some(offer) = self.offers.get(&id) else { return };
         let is_same = |(rows, _): (MapStore, BTreeSet<Hash>)| {
@@ -191,14 +199,16 @@ impl Host {
         self.options.checks_holds
     }
 
-    /// Call when the operator has switched the holds off. The status must still withdraw the snapshots first.
+    /// Call when the operator has switched the holds off. The status must still withdraw the
+    /// snapshots first.
     pub(crate) fn stop_checking_holds(&mut self) {
         self.options.checks_holds = false;
         // A daemon reads the saved setting at its start. A simulated host has only its options.
         self.options.config.tuning.snapshot_hold = Duration::ZERO;
     }
 
-    /// Call when a fault destroys this file. No node fetches a block again that only a snapshot refers to.
+    /// Call when a fault destroys this file. No node fetches a block again that only a snapshot
+    /// refers to.
     pub(crate) fn excuse_lost_file(&mut self, path: &str) {
         for offer in self.offers.values_mut() {
             offer.blocks.retain(|block| !path.contains(&block.to_string()));
@@ -226,7 +236,8 @@ impl Host {
         self.check_withdrawal(world);
     }
 
-    /// The status must not go on offering a snapshot that has lost data to a tight disk, unless it admits the yield.
+    /// The status must not go on offering a snapshot that has lost data to a tight disk, unless it
+    /// admits the yield.
     fn check_yield_report(&mut self, world: &mut World) {
         if self.offers.values().all(|offer| offer.unreported_yield.is_none()) {
             return;
@@ -245,8 +256,8 @@ impl Host {
         }
     }
 
-    /// Without a tight disk, a snapshot must be withdrawn before its first block goes, and stay so. Call whenever the status
-    /// may have changed.
+    /// Without a tight disk, a snapshot must be withdrawn before its first block goes, and stay so.
+    /// Call whenever the status may have changed.
     pub(super) fn check_withdrawal(&mut self, world: &mut World) {
         self.note_tight_disk(world);
         self.check_yield_report(world);
@@ -269,7 +280,8 @@ impl Host {
         Some(Replica::new(last.rows.clone()))
     }
 
-    /// An object may need rows or blocks of other nodes. So an export may fail, but not for a block that the host had.
+    /// An object may need rows or blocks of other nodes. So an export may fail, but not for a block
+    /// that the host had.
     fn check_export(&self, world: &mut World, id: SnapshotId, offer: &Offer) {
         let unread = RefCell::new(offer.blocks.clone());
         let load_block = |block| {

@@ -15,8 +15,8 @@ pub struct HostOptions {
     pub engine: Engine,
     /// The number of data directories. If it is set, the node also gets reports of their states.
     pub data_dirs: Option<usize>,
-    /// Whether the run has [disk faults](crate::disk_faults). Only then does somebody restart a process that ends by itself,
-    /// or that has started without a data directory.
+    /// Whether the run has [disk faults](crate::disk_faults). Only then does somebody restart a
+    /// process that ends by itself, or that has started without a data directory.
     pub has_failing_disks: bool,
     /// Whether the run checks the holds of daily snapshots.
     pub checks_holds: bool,

@@ -159,7 +159,8 @@ impl Host {
         self.drain_node(world);
     }
 
-    /// With [`PlantedFault::AdoptedRecovery`], each recovery that calls this node lost looks like the operator's choice.
+    /// With [`PlantedFault::AdoptedRecovery`], each recovery that calls this node lost looks like
+    /// the operator's choice.
     fn forge_gossip(&self, mut message: Message) -> Message {
         if self.options.fault == Some(PlantedFault::AdoptedRecovery)
             && let Ok(mut lineage) = Lineage::decode(&message.payload)

@@ -29,7 +29,8 @@ pub enum Crash {
 }
 
 impl Host {
-    /// Starts the process: as `mewsd quickstart` on a single node, and as `mewsd serve` in a cluster.
+    /// Starts the process: as `mewsd quickstart` on a single node, and as `mewsd serve` in a
+    /// cluster.
     ///
     /// # Errors
     /// The error that the operator gets if the store does not open.

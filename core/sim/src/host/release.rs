@@ -1,4 +1,5 @@
-//! The release that a host runs: the current one, or the previous one, which is this code with a lower level.
+//! The release that a host runs: the current one, or the previous one, which is this code with a
+//! lower level.
 
 use mews_core::{level::Level, placement::lineage::Lineage};
 
@@ -23,7 +24,8 @@ impl Host {
         Lineage::decode(self.state_files.layout.as_deref().ok_or("it has no layout")?)
     }
 
-    /// Changes the layout file of a host that is off, as if its cluster had never passed this level.
+    /// Changes the layout file of a host that is off, as if its cluster had never passed this
+    /// level.
     pub(crate) fn lower_saved_level(&mut self, level: Level) -> Result<(), String> {
         assert!(self.process.is_none(), "it is running");
         let mut lineage = self.read_saved_lineage()?;

@@ -36,7 +36,8 @@ const DERIVED_TABLES: [Table; 5] =
 /// The rows of [`Table::Meta`] that are data or protect it, and are not mere state of the node.
 const DATA_PREFIXES: [&[u8]; 4] = [b"held/", kept::PREFIX, key::SNAPSHOT_PREFIX, b"parked-block/"];
 
-/// The files beside the database that damage and its salvage leave, and the outcome of the last attempt.
+/// The files beside the database that damage and its salvage leave, and the outcome of the last
+/// attempt.
 #[derive(Default)]
 pub(super) struct SalvageState {
     has_damage_marker: bool,
@@ -126,7 +127,8 @@ impl Host {
         let mut readable = index(pages::locate_rows(&self.disk_image(), &tables)?);
         readable.retain(|_, row| !is_unreadable(row));
         let salvaged = index(pages::locate_rows(fresh, &tables)?);
-        // A small object and its payload are of no use without each other. A replica fetches both again.
+        // A small object and its payload are of no use without each other. A replica fetches both
+        // again.
         let payload_of = |row: &LocatedRow| {
             find_payload_key(&row.key, row.value()).filter(|_| row.table == Table::Object)
         };

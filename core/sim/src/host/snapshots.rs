@@ -28,18 +28,21 @@ impl HostOptions {
     pub(crate) fn enable_snapshots(&mut self) {
         self.engine = Engine::Redb;
         self.config.tuning.daily_snapshot = true;
-        // Short, so that holds end during a run. That of the newest daily snapshot ends only with the setting.
+        // Short, so that holds end during a run. That of the newest daily snapshot ends only with
+        // the setting.
         self.config.tuning.snapshot_hold = Duration::from_mins(2);
     }
 }
 
-/// As in the daemons, the daily snapshot is in a data directory, and the others are beside the database.
+/// As in the daemons, the daily snapshot is in a data directory, and the others are beside the
+/// database.
 fn choose_dir(is_daily: bool) -> &'static str {
     if is_daily { "data" } else { METADATA_DIR }
 }
 
 impl Host {
-    /// A task that takes a snapshot now, as the operator or the next day would. `None` while the host is off.
+    /// A task that takes a snapshot now, as the operator or the next day would. `None` while the
+    /// host is off.
     pub(crate) fn create_snapshot_task(&self, is_daily: bool, rng: &mut Rng) -> Option<Task> {
         let view = self.view()?;
         // A failing disk may refuse it.
@@ -147,8 +150,8 @@ impl Host {
         Ok(copy)
     }
 
-    /// Lasting damage must not fill the metadata disk. So it spares only as many of the operator's oldest snapshots as the
-    /// settings keep of the newest.
+    /// Lasting damage must not fill the metadata disk. So it spares only as many of the operator's
+    /// oldest snapshots as the settings keep of the newest.
     fn has_spared_enough_before(&self, removed: SnapshotId) -> bool {
         let older = self.snapshots.keys().filter(|id| !id.is_daily && id.at < removed.at);
         let kept = self.options.config.tuning.snapshots_kept;
@@ -163,7 +166,8 @@ impl Host {
             };
             let is_sound = |disk| read(disk).is_some_and(|value| !value.is_damaged());
             let is_damaged = |disk| read(disk).is_some_and(|value| value.is_damaged());
-            // A process may still have the sound page in its cache, and then its snapshots are sound.
+            // A process may still have the sound page in its cache, and then its snapshots are
+            // sound.
             if is_damaged(&self.database_disk)
                 && is_sound(removed)
                 && !self.snapshots.values().any(is_sound)
@@ -182,7 +186,8 @@ impl Host {
     }
 }
 
-/// Whether the rows of a table follow from other rows, and the node is about to compute them anew. Their old values are of no use.
+/// Whether the rows of a table follow from other rows, and the node is about to compute them anew.
+/// Their old values are of no use.
 fn is_being_recounted(rows: &dyn Snapshot, table: Table) -> Result<bool, StoreError> {
     if ![Table::BlockCount, Table::Counter, Table::OpenUpload].contains(&table) {
         return Ok(false);

@@ -188,7 +188,8 @@ impl Host {
         }
     }
 
-    /// Bytes that no other call returns, on any host. The host's generator stays untouched, and so do recorded seeds.
+    /// Bytes that no other call returns, on any host. The host's generator stays untouched, and so
+    /// do recorded seeds.
     pub(super) fn derive_unique_bytes(&mut self) -> [u8; 32] {
         self.start_attempts += 1;
         *blake3::hash(format!("{} {}", self.number, self.start_attempts).as_bytes()).as_bytes()
@@ -378,8 +379,8 @@ impl Host {
         Ok(())
     }
 
-    /// The data directories. A new disk gets its marker file from the operator, as the error of the refused start
-    /// demands.
+    /// The data directories. A new disk gets its marker file from the operator, as the error of the
+    /// refused start demands.
     fn open_files(
         &self,
         used_before: bool,

@@ -17,7 +17,8 @@ impl Host {
         self.process.as_ref().map(|process| process.node.keyring())
     }
 
-    /// Whether the node takes a peer for a member. All hosts know the first secret, as a thief does.
+    /// Whether the node takes a peer for a member. All hosts know the first secret, as a thief
+    /// does.
     pub(crate) fn admit_peer(
         &mut self,
         world: &World,
@@ -28,7 +29,8 @@ impl Host {
         self.process().node.screen_peer(now, peer, proven) == PeerAccess::Member
     }
 
-    /// Changes the configuration of a host that is off. Handshakes do not compare this secret, so give all hosts the same.
+    /// Changes the configuration of a host that is off. Handshakes do not compare this secret, so
+    /// give all hosts the same.
     pub(crate) fn set_rpc_secret(&mut self, secret: Secret) {
         assert!(self.process.is_none(), "it is running");
         self.rpc_secret = secret;

@@ -10,7 +10,8 @@ pub(super) const ANSWER_TIME: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RequestClass {
     BucketRead,
-    /// Also a change of an access key. It waits for every connected node, so that none goes on with the old rules.
+    /// Also a change of an access key. It waits for every connected node, so that none goes on with
+    /// the old rules.
     BucketChange,
     /// The creation or deletion of a bucket, which are several such changes.
     BucketLife,

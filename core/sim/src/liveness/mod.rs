@@ -1,9 +1,12 @@
-//! The liveness checker: while a quorum is healthy and connected, one sick host blocks no request and no key.
+//! The liveness checker: while a quorum is healthy and connected, one sick host blocks no request
+//! and no key.
 //!
-//! Several writers compete for one key, and a writer at the victim has another key to itself. At a random moment the victim
-//! falls sick, and it may recover later. Once the cluster has had the time to notice that:
+//! Several writers compete for one key, and a writer at the victim has another key to itself. At a
+//! random moment the victim falls sick, and it may recover later. Once the cluster has had the time
+//! to notice that:
 //!
-//! * each request of the table of round trips succeeds at a healthy host, within the time of its [class](RequestClass),
+//! * each request of the table of round trips succeeds at a healthy host, within the time of its
+//!   [class](RequestClass),
 //! * so does a conditional write of the victim's key, and
 //! * some competing writer succeeds every five seconds.
 //!
@@ -204,7 +207,8 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    /// Stops at the worst moment, which is short: a proposal of the victim is accepted, and its row is not sent yet.
+    /// Stops at the worst moment, which is short: a proposal of the victim is accepted, and its row
+    /// is not sent yet.
     fn run_until_row_is_due(&mut self) -> Result<(), String> {
         let victim = self.victim;
         self.stress.cluster.hosts[victim].hold_effects(Some(|effect, _| writes_object_row(effect)));
@@ -249,7 +253,8 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    /// Sends a request to a healthy host, and demands this status, or else a success, within the time of its class.
+    /// Sends a request to a healthy host, and demands this status, or else a success, within the
+    /// time of its class.
     fn expect_answer(
         &mut self,
         text: &str,

@@ -1,6 +1,8 @@
-//! Lines with a rate and a queue. The real wire protocol runs over them, with its scheduler, timeouts and measurements.
+//! Lines with a rate and a queue. The real wire protocol runs over them, with its scheduler,
+//! timeouts and measurements.
 //!
-//! All connections of a zone share its uplink and its downlink. Each keeps the queue filled, as TCP does.
+//! All connections of a zone share its uplink and its downlink. Each keeps the queue filled, as TCP
+//! does.
 
 use std::{
     assert_matches,
@@ -55,7 +57,8 @@ pub(super) struct WireEnd {
     /// The simulator's numbers of the own requests, and the streams of the peer's.
     own_requests: BTreeMap<StreamId, u64>,
     peer_requests: BTreeMap<u64, StreamId>,
-    /// The bytes from this end on each hop, and their sum. An event takes the first ones, so the order holds.
+    /// The bytes from this end on each hop, and their sum. An event takes the first ones, so the
+    /// order holds.
     in_flight: [VecDeque<Bytes>; 4],
     bytes_in_flight: u64,
     timer: Instant,

@@ -1,4 +1,5 @@
-//! The operator's commands, as `mews` sends them. A refusal is no error: the operator goes on with something else.
+//! The operator's commands, as `mews` sends them. A refusal is no error: the operator goes on with
+//! something else.
 
 use mews_core::{
     admin_api::{
@@ -122,7 +123,8 @@ impl Operator<'_> {
         self.change_layout(host, &status, &json!({ "parameters": { "primaryZone": "zone-0" } }));
     }
 
-    /// Removes the nodes that are down, or else any one. Connected nodes without a role take their place.
+    /// Removes the nodes that are down, or else any one. Connected nodes without a role take their
+    /// place.
     pub(super) fn replace_node(&mut self, host: usize) {
         let Some(status) = self.read_status(host) else { return };
         let members = list_ids(&status, |node| node.role.is_some());
@@ -210,7 +212,8 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Excuses only keys that the command has named, or any if it has announced the deletion of blocks.
+    /// Excuses only keys that the command has named, or any if it has announced the deletion of
+    /// blocks.
     pub(super) fn discard_held_rows(&mut self, host: usize) -> Result<(), String> {
         let listed: Option<PerNode<LocalListHeldObjectsResponse>> =
             self.call(host, Call::ListHeldObjects, "node=self", &Value::Null);
@@ -228,8 +231,9 @@ impl Operator<'_> {
         self.destroy_named(is_named, |it| _ = it.command(host, Call::ConfirmNodeWarning, &deletion))
     }
 
-    /// Gives any answer to each remedy of a host, whether it is true or not. Deletes only held rows that cannot be
-    /// restored. That excuses no key, because the status has said that their data is gone already.
+    /// Gives any answer to each remedy of a host, whether it is true or not. Deletes only held rows
+    /// that cannot be restored. That excuses no key, because the status has said that their data is
+    /// gone already.
     pub(super) fn follow_advice(&mut self, host: usize) -> Result<(), String> {
         let Some(status) = self.read_status(host) else { return Ok(()) };
         for problem in status.problems {
@@ -263,9 +267,9 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// `mews node ban --keep` for all nodes, at each host that locks one out: no machine was really stolen.
-    /// Also at each host that has started between rival bans, as its remedy says: it has no ban of
-    /// its own, and obeys nobody even after the others have united theirs.
+    /// `mews node ban --keep` for all nodes, at each host that locks one out: no machine was really
+    /// stolen. Also at each host that has started between rival bans, as its remedy says: it has no
+    /// ban of its own, and obeys nobody even after the others have united theirs.
     pub(super) fn lift_bans(&mut self) {
         let nodes: Vec<_> = self.stress.cluster.hosts.iter().map(|host| host.node).collect();
         let members: Vec<String> = nodes.iter().map(ToString::to_string).collect();

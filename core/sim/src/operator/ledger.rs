@@ -22,7 +22,8 @@ pub(super) struct Write {
     is_excused: bool,
     /// Since then, a problem or a plan has told of a loss.
     is_announced: bool,
-    /// One side of a fork has given it up, or cannot know of it. The plan of the recovery has said so.
+    /// One side of a fork has given it up, or cannot know of it. The plan of the recovery has said
+    /// so.
     is_apart: bool,
 }
 
@@ -201,7 +202,8 @@ impl Ledger {
         }
     }
 
-    /// The operator has been told that data is lost, or may be. In a fork, that is also about the data of the other side.
+    /// The operator has been told that data is lost, or may be. In a fork, that is also about the
+    /// data of the other side.
     pub(super) fn announce_losses(&mut self) {
         for write in self.writes.values_mut().flatten() {
             write.is_announced = write.is_excused;

@@ -1,11 +1,13 @@
-//! An operator who uses every remedy at the wrong moment, on the wrong side of a cut and in the wrong order, and follows
-//! whatever the status advises. All commands go through the Admin API. A [`careful`] one shares its tools.
+//! An operator who uses every remedy at the wrong moment, on the wrong side of a cut and in the
+//! wrong order, and follows whatever the status advises. All commands go through the Admin API. A
+//! [`careful`] one shares its tools.
 //!
-//! **The property:** no command destroys the last copy of acknowledged data, unless it has named that data. So at the
-//! end, when the operator has brought all machines back and has done what the status asks for, each key must have its last
-//! acknowledged contents. A loss of disks and a confirmed deletion excuse only the writes whose
-//! last copy they have destroyed (`last_copies`). Deleted objects stay deleted (`deletions`), and
-//! the replicas converge (`ending`). What only lost nodes had is readable or named (`stranded`).
+//! **The property:** no command destroys the last copy of acknowledged data, unless it has named
+//! that data. So at the end, when the operator has brought all machines back and has done what the
+//! status asks for, each key must have its last acknowledged contents. A loss of disks and a
+//! confirmed deletion excuse only the writes whose last copy they have destroyed (`last_copies`).
+//! Deleted objects stay deleted (`deletions`), and the replicas converge (`ending`). What only lost
+//! nodes had is readable or named (`stranded`).
 
 pub mod careful;
 mod client;
@@ -91,7 +93,8 @@ struct Operator<'a> {
     has_lost_all_metadata: bool,
 }
 
-/// Makes the moves of the plan, with requests of clients and random waits between them. Then checks the property.
+/// Makes the moves of the plan, with requests of clients and random waits between them. Then checks
+/// the property.
 pub(crate) fn run(stress: &mut Stress) -> Result<(), String> {
     stress.create_empty_cluster(|_| DISK_SIZE)?;
     let moves = stress.plan.moves.clone();
@@ -162,7 +165,8 @@ impl<'a> Operator<'a> {
         world.trace.record(world.now, format_args!("operator: {what}"));
     }
 
-    /// Lets time pass. The machines sleep through most of a long wait, and run all their jobs before and after it.
+    /// Lets time pass. The machines sleep through most of a long wait, and run all their jobs
+    /// before and after it.
     fn wait(&mut self, time: Duration) -> Result<(), String> {
         self.follow_layouts();
         let run_for =
@@ -228,7 +232,8 @@ impl<'a> Operator<'a> {
                 return Err(missing.describe());
             }
         }
-        // The operator has restored a deleted object. Its references return after the collection of their tombstones.
+        // The operator has restored a deleted object. Its references return after the collection of
+        // their tombstones.
         self.wait(2 * self.stress.plan.options.config.tombstone_delay)?;
         for missing in &still_missing {
             missing.check_file_is_kept(&self.stress.cluster)?;
@@ -241,7 +246,8 @@ impl<'a> Operator<'a> {
         self.abort_uploads()?;
         self.wait(MONTH)?;
         if self.stress.plan.frees_unclaimed {
-            // The hand-over after the last layout change may have held rows back, and the repairs wait for a decision on those.
+            // The hand-over after the last layout change may have held rows back, and the repairs
+            // wait for a decision on those.
             if self.are_rows_held() {
                 self.set_everything_right()?;
             }

@@ -43,9 +43,11 @@ pub enum Move {
     RestoreHost,
     /// A host loses its database, and starts with `--adopt-data`.
     AdoptData,
-    /// All hosts lose their metadata directories. Some get their snapshots, before or after a new first layout.
+    /// All hosts lose their metadata directories. Some get their snapshots, before or after a new
+    /// first layout.
     LoseAllMetadata,
-    /// `mews node remove --destroyed` at any host, for the nodes that it cannot reach. If there are none, for any other.
+    /// `mews node remove --destroyed` at any host, for the nodes that it cannot reach. If there are
+    /// none, for any other.
     RemoveNode,
     /// Wants one to three copies.
     SetCopies,
@@ -312,11 +314,13 @@ impl Operator<'_> {
             self.images[host] = Some(machine.snapshot_disks());
         }
         self.back_up_objects();
-        // A host does not notice a restore to a state of the same process that is younger than 30 s.
+        // A host does not notice a restore to a state of the same process that is younger than 30
+        // s.
         self.wait(MINUTE)
     }
 
-    /// The replaced databases stay beside the restored ones, but this operator never goes back to them.
+    /// The replaced databases stay beside the restored ones, but this operator never goes back to
+    /// them.
     fn restore_snapshots(&mut self, hosts: &[usize]) -> Result<(), String> {
         self.record(&format!("restores the snapshots of hosts {hosts:?}"));
         self.replace_databases(hosts)?;
@@ -377,7 +381,8 @@ impl Operator<'_> {
         self.has_lost_all_metadata = true;
         let has_banned =
             self.stress.cluster.hosts.iter().any(|host| host.disk().read_ban_mark().is_some());
-        // Members that have kept their keys start without a refusal, so only the manual names this step.
+        // Members that have kept their keys start without a refusal, so only the manual names this
+        // step.
         if has_banned && keeps_keys {
             self.replace_rpc_secret()?;
         }

@@ -293,7 +293,8 @@ impl Remains {
         groups.collect::<BTreeSet<_>>().len()
     }
 
-    /// The number of hosts that have the rarest of the data's blocks, or of the lines that list them.
+    /// The number of hosts that have the rarest of the data's blocks, or of the lines that list
+    /// them.
     fn count_data(
         &self,
         position: Position,

@@ -14,7 +14,8 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     })
 }
 
-/// The data disks remember the ban. With their keys, the members lock the banned host out. Without, they do not start.
+/// The data disks remember the ban. With their keys, the members lock the banned host out. Without,
+/// they do not start.
 fn lose_metadata_after_ban(stress: &mut Stress, keeps_keys: bool) -> Result<(), String> {
     stress.waits_for_days = true;
     let [first, second, banned] = [0, 1, 2].map(|host| stress.cluster.hosts[host].node.to_string());

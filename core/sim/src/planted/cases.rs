@@ -273,7 +273,8 @@ pub const ALL: [FaultCase; 104] = [
             ("moves", "image-upload, grow, wait, restore-image"),
         ],
     ),
-    // Only through the operator's repairs. In `blind-searches.txt`, the same fault does no harm without them.
+    // Only through the operator's repairs. In `blind-searches.txt`, the same fault does no harm
+    // without them.
     in_cluster(PlantedFault::BlindSearches, &[("operator", "yes"), ("moves", "wait")]),
     in_cluster(
         PlantedFault::NoRestoration,
@@ -426,7 +427,8 @@ const TAG_AND_COPY_RACE: &[(&str, &str)] = &[
     ("night", "no"),
 ];
 
-/// Many clients write and read one key concurrently. Clocks differ, and the network is slow and loses connections.
+/// Many clients write and read one key concurrently. Clocks differ, and the network is slow and
+/// loses connections.
 const CONTENDED_KEY: &[(&str, &str)] = &[
     ("faults", "skew, one-way"),
     ("fault_every_ms", "100"),

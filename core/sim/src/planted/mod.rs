@@ -72,8 +72,8 @@
 //! | a flipped bit in a small object was served | checksums |
 //! | a restored database served reads although it lacked rows | starts, recovering |
 //!
-//! The time that reads take is not simulated. So the core's own tests cover large buckets that never converged
-//! (`job/src/tests/sync.rs`).
+//! The time that reads take is not simulated. So the core's own tests cover large buckets that
+//! never converged (`job/src/tests/sync.rs`).
 
 mod cases;
 
@@ -95,7 +95,8 @@ use crate::{
 /// An automatic remedy discards nothing that can still be read.
 pub const KEEPS_READABLE: &str = "a remedy discards readable data";
 
-/// When faults end, the cluster becomes whole by itself, or a problem names what the operator must do.
+/// When faults end, the cluster becomes whole by itself, or a problem names what the operator must
+/// do.
 pub const BECOMES_WHOLE: &str = "it does not become whole";
 
 /// A copy counts only on evidence that fits the way in which it can be wrong.
@@ -150,7 +151,8 @@ pub const FITS_WITH_HOLDS: &str = "holds fill the disk";
 /// After the last hold, no block is left over.
 pub const FREES_HELD_BLOCKS: &str = "a held block is left over";
 
-/// The trash stays within its budget. It is empty on a full metadata disk, and when it is switched off.
+/// The trash stays within its budget. It is empty on a full metadata disk, and when it is switched
+/// off.
 pub const BOUNDS_TRASH: &str = "the trash takes too much room";
 
 /// Only pressure, changed nodes and a wrong clock leave a gap in the trash.
@@ -171,7 +173,8 @@ pub const UNDO_COUNTS_OVERWRITES: &str = "a plan miscounts the overwrites";
 /// After ransomware, the printed times bring every object back, unless a plan reports a gap.
 pub const UNDO_RECOVERS_FROM_ATTACKS: &str = "the printed times do not undo an attack";
 
-/// An acknowledged write stays current. If an undo was told to overwrite it, a second one brings it back.
+/// An acknowledged write stays current. If an undo was told to overwrite it, a second one brings it
+/// back.
 pub const UNDO_KEEPS_WRITES: &str = "an undo loses a write";
 
 /// Without a confirmation, a returned object has no reader that it did not have before.
@@ -180,7 +183,8 @@ pub const UNDO_GIVES_NO_ACCESS: &str = "an undo gives access";
 /// The maximum number of seeds to try for each fault. Some need more than 100.
 const SEEDS_MAX: u64 = 200;
 
-/// The seeds at which the searches for rare faults begin, to save time. If one no longer shows its fault, the others follow.
+/// The seeds at which the searches for rare faults begin, to save time. If one no longer shows its
+/// fault, the others follow.
 const FIRST_SEEDS: [(PlantedFault, u64); 6] = [
     (PlantedFault::UnverifiedPieces, 108),
     (PlantedFault::EarlyTombstoneGc, 53),
@@ -218,7 +222,8 @@ enum FaultSetting {
     Scripted(Script),
     /// Disks fail in this way, and the check of this property must catch the fault.
     FailingDisks { by: DiskFault, property: &'static str, is_alone: bool },
-    /// The careful operator has the day of these lines, and the check of this property must catch the fault.
+    /// The careful operator has the day of these lines, and the check of this property must catch
+    /// the fault.
     BadDay { property: &'static str, lines: &'static [(&'static str, &'static str)] },
     /// The careless operator makes these moves, in the setup of these lines, and the check of this
     /// property must catch the fault.
@@ -247,8 +252,8 @@ impl FaultCase {
         }
     }
 
-    /// Plants the fault and runs seeds until a checker finds an error that does not occur without the fault. `None` if
-    /// none does.
+    /// Plants the fault and runs seeds until a checker finds an error that does not occur without
+    /// the fault. `None` if none does.
     pub fn detect(&self) -> Option<Detection> {
         let known = FIRST_SEEDS.iter().find(|(fault, _)| *fault == self.fault);
         let first = known.map_or(1, |(_, seed)| *seed);

@@ -1,8 +1,9 @@
 //! The checker of round trips: no request makes them in a loop.
 //!
-//! It plays the table in `round-trips/` on three nodes and on five, at one size and at ten times that, from a cluster's
-//! first seconds and after a node's return. Each message takes the same time and disks take none, so the time of a
-//! request counts its round trips in sequence. A timer for which it waits counts too.
+//! It plays the table in `round-trips/` on three nodes and on five, at one size and at ten times
+//! that, from a cluster's first seconds and after a node's return. Each message takes the same time
+//! and disks take none, so the time of a request counts its round trips in sequence. A timer for
+//! which it waits counts too.
 
 mod coverage;
 pub(crate) mod play;

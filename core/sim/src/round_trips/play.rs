@@ -50,7 +50,8 @@ pub(super) struct Setting {
     pub moment: Moment,
 }
 
-/// Returns the round trips of each row by its name. Steps that fail are added to `violations` instead.
+/// Returns the round trips of each row by its name. Steps that fail are added to `violations`
+/// instead.
 pub(super) fn play_table(
     table: &Table,
     setting: Setting,

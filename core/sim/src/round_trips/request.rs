@@ -128,7 +128,8 @@ fn build_request(
         add("authorization", format!("Bearer {token}"));
     }
     if is_s3 && is_signed {
-        // Several operations demand a checksum of their document. In a completion, it would be that of the object.
+        // Several operations demand a checksum of their document. In a completion, it would be that
+        // of the object.
         if body.starts_with(b"<") && !body.starts_with(b"<Complete") {
             let checksum = digest::compute_checksum(Algorithm::Crc32, &body);
             add("x-amz-checksum-crc32", checksum.to_base64(None));
@@ -142,7 +143,8 @@ fn build_request(
     Ok(SentRequest { head, pieces, is_broken: false })
 }
 
-/// Fails unless the response has this status, or else reports a success in its head and in its body.
+/// Fails unless the response has this status, or else reports a success in its head and in its
+/// body.
 pub(crate) fn check_response(response: &HttpResponse, status: Option<u16>) -> Result<(), String> {
     let text = String::from_utf8_lossy(&response.body);
     let has_errors = text.contains("<Error>") || text.contains(r#""error":{""#);

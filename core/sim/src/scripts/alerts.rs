@@ -1,4 +1,5 @@
-//! What the cluster tells its operator: one alert at each end of a lasting fault, none otherwise, and a true status.
+//! What the cluster tells its operator: one alert at each end of a lasting fault, none otherwise,
+//! and a true status.
 
 use std::time::Duration;
 
@@ -48,7 +49,8 @@ fn summarise_alert(stress: &Stress, message: &Value) -> String {
     }
 }
 
-/// Demands the beginnings of the summaries of all alerts since the last call, in alphabetical order.
+/// Demands the beginnings of the summaries of all alerts since the last call, in alphabetical
+/// order.
 fn expect_alerts(stress: &mut Stress, expected: &[&str]) -> Result<(), String> {
     let mut alerts = Vec::new();
     for delivery in std::mem::take(&mut stress.cluster.world.alerts) {
@@ -235,7 +237,8 @@ fn split_in_every_way(stress: &mut Stress) -> Result<(), String> {
     Ok(())
 }
 
-/// Each fault of a host or a disk: alone, and with each other one at a second host, which has newer objects.
+/// Each fault of a host or a disk: alone, and with each other one at a second host, which has newer
+/// objects.
 fn fail_in_every_way(stress: &mut Stress) -> Result<(), String> {
     const FAULTS: [Fault; 6] = [
         Fault::Off(Crash::Power),
@@ -256,7 +259,8 @@ fn fail_in_every_way(stress: &mut Stress) -> Result<(), String> {
         }
         wait(stress, SECOND)?;
         begin_fault(stress, host, fault);
-        // A disk shows its fault only when it is used. Until then, the status cannot know the outcome.
+        // A disk shows its fault only when it is used. Until then, the status cannot know the
+        // outcome.
         drop(stress.call(2, &ClientRequest::Put("first".to_owned(), create_content(stress))));
         wait(stress, 40 * SECOND)?;
         (0..3).try_for_each(|host| stress.check_request_claims(host, create_content(stress)))

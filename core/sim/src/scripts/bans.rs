@@ -49,7 +49,8 @@ fn ban_under_faults(stress: &mut Stress) -> Result<(), String> {
     change_secrets(stress, &members)?;
     wait_for_agreement(stress, &members)?;
     (0..8).try_for_each(|each| get_object(stress, each / 2, each as u64 % 2))?;
-    // The checks after a script expect all hosts. This also tries `--keep` for a node that was banned wrongly.
+    // The checks after a script expect all hosts. This also tries `--keep` for a node that was
+    // banned wrongly.
     let all = Vec::from_iter(0..=NEWCOMER);
     let ids: Vec<_> = stress.cluster.hosts.iter().map(|host| host.node).collect();
     for host in [0, STOLEN[0], STOLEN[1]] {
@@ -95,7 +96,8 @@ fn join_newcomer(stress: &mut Stress, members: &[usize]) -> Result<(), String> {
         disturb_hosts(stress, members)?;
         start_any(stress, &[at])?;
         if let Some(welcome) = welcome {
-            // The token has leaked after its use. A second member would show in `wait_for_agreement`.
+            // The token has leaked after its use. A second member would show in
+            // `wait_for_agreement`.
             ask(stress, STOLEN[1]);
             stress.stop_host(NEWCOMER, Crash::Kill);
             stress.cluster.hosts[NEWCOMER].save_welcome(&token, &welcome, None);
@@ -143,7 +145,8 @@ fn disturb_hosts(stress: &mut Stress, members: &[usize]) -> Result<(), String> {
     Ok(())
 }
 
-/// Ends all faults. Then exactly the members must be connected, and have one secret and the same keys.
+/// Ends all faults. Then exactly the members must be connected, and have one secret and the same
+/// keys.
 fn wait_for_agreement(stress: &mut Stress, members: &[usize]) -> Result<(), String> {
     stress.cluster.net.heal(&mut stress.cluster.world);
     members.iter().try_for_each(|host| start_any(stress, &[*host]).map(drop))?;

@@ -1,4 +1,5 @@
-//! A host that is cut off keeps its deleted blocks until it has synced with a quorum. The other hosts free theirs.
+//! A host that is cut off keeps its deleted blocks until it has synced with a quorum. The other
+//! hosts free theirs.
 
 use std::collections::BTreeSet;
 

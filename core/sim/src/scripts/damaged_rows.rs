@@ -1,4 +1,5 @@
-//! The row of one object rots in a cluster with three copies. A scenario names a script with `script =`.
+//! The row of one object rots in a cluster with three copies. A scenario names a script with
+//! `script =`.
 
 use mews_core::{store::Table, table::key};
 
@@ -19,7 +20,8 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     })
 }
 
-/// No read meets the row before a write replaces it. Its host then leaves, and must be able to remove all its rows.
+/// No read meets the row before a write replaces it. Its host then leaves, and must be able to
+/// remove all its rows.
 fn write_over_damaged_row(stress: &mut Stress) -> Result<(), String> {
     const SPARE: usize = 3;
     let victim = stress.list_victims()[0];
@@ -33,7 +35,8 @@ fn write_over_damaged_row(stress: &mut Stress) -> Result<(), String> {
     stress.read_all()
 }
 
-/// Two hosts have a damaged row. A client lists the bucket and asks for the object, and lists again without the third host.
+/// Two hosts have a damaged row. A client lists the bucket and asks for the object, and lists again
+/// without the third host.
 fn list_without_sound_row(stress: &mut Stress) -> Result<(), String> {
     let victims = stress.list_victims();
     let sound: Vec<usize> = (0..3).filter(|host| !victims.contains(host)).collect();

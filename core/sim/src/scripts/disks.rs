@@ -1,6 +1,7 @@
 //! Data disks that hang, fill, die, vanish and rot, one at a time.
 //!
-//! Every request must succeed within seconds at every node, and every node must blame that disk alone.
+//! Every request must succeed within seconds at every node, and every node must blame that disk
+//! alone.
 
 use std::time::Duration;
 
@@ -34,7 +35,8 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     })
 }
 
-/// A clock that is a month ahead dates an orphaned file to the day on which the run looks for leftovers.
+/// A clock that is a month ahead dates an orphaned file to the day on which the run looks for
+/// leftovers.
 fn misdate_orphan(stress: &mut Stress) -> Result<(), String> {
     wait(stress, 10 * SECOND)?;
     let host = &stress.cluster.hosts[0];
@@ -117,7 +119,8 @@ fn use_every_node(
     Ok(())
 }
 
-/// All nodes show this fault of the directory, and its errors on record. None claims that data is unavailable.
+/// All nodes show this fault of the directory, and its errors on record. None claims that data is
+/// unavailable.
 fn check_views(
     stress: &Stress,
     (host, dir): (usize, &str),

@@ -1,4 +1,5 @@
-//! Scripts in which a recovery calls nodes lost that come back with a quorum. A scenario names one with `script =`.
+//! Scripts in which a recovery calls nodes lost that come back with a quorum. A scenario names one
+//! with `script =`.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -81,7 +82,8 @@ fn return_together(stress: &mut Stress) -> Result<(), String> {
     serve_and_end_fork(stress)
 }
 
-/// The references of an old object reach the side that continues before its block list does. The operator repairs then.
+/// The references of an old object reach the side that continues before its block list does. The
+/// operator repairs then.
 fn repair_during_hand_over(stress: &mut Stress) -> Result<(), String> {
     cut_sides_apart(stress)?;
     recover_alone(stress)?;
@@ -116,8 +118,8 @@ fn reads_offload_progress(effect: &Effect, _: NodeId) -> bool {
     keys.iter().any(|(_, key)| key == MetaKey::Offload.bytes())
 }
 
-/// A member holds an object back that the others lack, as after the restore of an old database. Its data stays until the
-/// operator decides, so the check for leftovers needs that decision.
+/// A member holds an object back that the others lack, as after the restore of an old database. Its
+/// data stays until the operator decides, so the check for leftovers needs that decision.
 fn hold_row_for_a_month(stress: &mut Stress) -> Result<(), String> {
     put_object(stress, 0, 0)?;
     run_for(stress, MINUTE)?;
@@ -136,7 +138,8 @@ fn hold_row_for_a_month(stress: &mut Stress) -> Result<(), String> {
     stress.check_after_downtime()
 }
 
-/// The side that yields has an old object whose data the other side has dropped. The operator can only discard it.
+/// The side that yields has an old object whose data the other side has dropped. The operator can
+/// only discard it.
 fn hold_unrestorable_row(stress: &mut Stress) -> Result<(), String> {
     end_fork_with_dropped_data(stress)?;
     discard_unrestorable_row(stress)
@@ -251,7 +254,8 @@ fn recover_alone(stress: &mut Stress) -> Result<(), String> {
     put_object(stress, 2, 2)
 }
 
-/// Both sides take writes, until the operator chooses one on any host. Then all hosts get their roles back.
+/// Both sides take writes, until the operator chooses one on any host. Then all hosts get their
+/// roles back.
 fn serve_and_end_fork(stress: &mut Stress) -> Result<(), String> {
     run_for(stress, 5 * MINUTE)?;
     for (host, number) in [(0, 1), (1, 1), (2, 2)] {

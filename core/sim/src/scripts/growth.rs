@@ -1,4 +1,5 @@
-//! A store grows from one node to three, and the first node dies while most blocks are still only there.
+//! A store grows from one node to three, and the first node dies while most blocks are still only
+//! there.
 
 use mews_core::{
     id::ClusterId,

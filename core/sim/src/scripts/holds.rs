@@ -18,7 +18,8 @@ const KEYS: u64 = 12;
 
 const HOUR: Duration = Duration::from_hours(1);
 
-/// A write may be refused for this long until held blocks have yielded. The scenarios delay deletions for longer.
+/// A write may be refused for this long until held blocks have yielded. The scenarios delay
+/// deletions for longer.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(150);
 
 type Objects = BTreeMap<String, TestContent>;
@@ -46,7 +47,8 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     }
 }
 
-/// All objects are deleted or overwritten. For four days, whatever happens to the hosts, an export brings them back.
+/// All objects are deleted or overwritten. For four days, whatever happens to the hosts, an export
+/// brings them back.
 fn undo_deletion(stress: &mut Stress) -> Result<(), String> {
     stress.waits_for_days = true;
     let objects = write_objects(stress, 0, Duration::ZERO)?;
@@ -196,7 +198,8 @@ fn check_export(
     Ok(())
 }
 
-/// All objects are overwritten each day. The disks have room for two generations of them, and holds would keep six.
+/// All objects are overwritten each day. The disks have room for two generations of them, and holds
+/// would keep six.
 fn fill_small_disks(stress: &mut Stress) -> Result<(), String> {
     stress.waits_for_days = true;
     let generation_len = KEYS * content_of_blocks(stress, 4).len as u64;
@@ -209,7 +212,8 @@ fn fill_small_disks(stress: &mut Stress) -> Result<(), String> {
         let written = write_objects(stress, generation, RELEASE_TIME_MAX);
         written.map_err(|error| format!("{FITS_WITH_HOLDS}: on day {generation}, {error}"))?;
         if stress.rng.one_in(3) {
-            // After a power failure, the simulated disk has files again that were deleted days ago, with or without holds.
+            // After a power failure, the simulated disk has files again that were deleted days ago,
+            // with or without holds.
             restart_hosts(stress, Crash::Kill)?;
         }
         // Each holder must also get the blocks that it has refused.
@@ -218,7 +222,8 @@ fn fill_small_disks(stress: &mut Stress) -> Result<(), String> {
         let world = &stress.cluster.world;
         let yields: Vec<bool> =
             stress.cluster.hosts.iter().map(|host| host.reports_yield(world)).collect();
-        // After this day, the delays of the deletions are over, so only a hold keeps a block without references.
+        // After this day, the delays of the deletions are over, so only a hold keeps a block
+        // without references.
         pass_time(stress, DAY)?;
         for (held, has_yielded) in stress.list_unreferenced_blocks()?.iter().zip(yields) {
             has_held_after_yield |= has_yielded && !held.is_empty();

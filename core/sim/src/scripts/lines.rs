@@ -1,4 +1,5 @@
-//! Household lines with blocks of real size. A scenario names one with `script =`, and gives the rate of the uplinks.
+//! Household lines with blocks of real size. A scenario names one with `script =`, and gives the
+//! rate of the uplinks.
 
 use std::time::Duration;
 

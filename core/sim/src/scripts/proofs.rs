@@ -19,8 +19,8 @@ use super::{
 };
 use crate::{client::TestContent, host::Crash, stress::Stress};
 
-/// A writer dies when the batch that refers to an object's data has arrived at the replicas. The batch is committed
-/// after the data was dropped.
+/// A writer dies when the batch that refers to an object's data has arrived at the replicas. The
+/// batch is committed after the data was dropped.
 pub(crate) const LATE_COMMIT: Script = Script { lines: THREE_HOSTS, run: commit_after_data_drop };
 
 fn commit_after_data_drop(stress: &mut Stress) -> Result<(), String> {
@@ -46,7 +46,8 @@ fn commit_after_data_drop(stress: &mut Stress) -> Result<(), String> {
     release_and_read(stress)
 }
 
-/// A write replaces an object on a single replica, which is due to drop the old data before the others have that write.
+/// A write replaces an object on a single replica, which is due to drop the old data before the
+/// others have that write.
 pub(crate) const REPLACED_ON_ONE_REPLICA: Script =
     Script { lines: THREE_HOSTS, run: replace_object_on_one_replica };
 
@@ -64,7 +65,8 @@ fn replace_object_on_one_replica(stress: &mut Stress) -> Result<(), String> {
     release_and_read(stress)
 }
 
-/// A snapshot restores an intent of an earlier process, when all nodes have forgotten that its data is in use.
+/// A snapshot restores an intent of an earlier process, when all nodes have forgotten that its data
+/// is in use.
 pub(crate) const RESTORED_INTENT: Script =
     Script { lines: SHORT_TOMBSTONE_LIFE, run: restore_old_intent };
 

@@ -11,7 +11,8 @@ use crate::{
     stress::Stress,
 };
 
-/// A write has reached only host 0. One read sees it there, and the next one asks the other two hosts.
+/// A write has reached only host 0. One read sees it there, and the next one asks the other two
+/// hosts.
 pub(crate) const READS_OF_UNFINISHED_WRITE: Script =
     Script { lines: THREE_HOSTS, run: read_unfinished_write_twice };
 
@@ -28,7 +29,8 @@ fn read_unfinished_write_twice(stress: &mut Stress) -> Result<(), String> {
     wait_for_response(stress, second)
 }
 
-/// A read completes a write, and a later write replaces it. Only then does the first writer reach the other hosts.
+/// A read completes a write, and a later write replaces it. Only then does the first writer reach
+/// the other hosts.
 pub(crate) const OVERTAKEN_WRITE: Script = Script { lines: THREE_HOSTS, run: overtake_write };
 
 fn overtake_write(stress: &mut Stress) -> Result<(), String> {

@@ -1,7 +1,9 @@
-//! A store begins on one node, a row rots there, and the store then grows or moves. No other node ever gets that row.
+//! A store begins on one node, a row rots there, and the store then grows or moves. No other node
+//! ever gets that row.
 //!
-//! **The properties:** each readable object stays readable. The status reports the damage from the end of the layout
-//! change, and claims neither health nor a drained node while copies lack. After the advised salvage, all copies exist.
+//! **The properties:** each readable object stays readable. The status reports the damage from the
+//! end of the layout change, and claims neither health nor a drained node while copies lack. After
+//! the advised salvage, all copies exist.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -31,7 +33,8 @@ use crate::{
 /// The host on which the store begins.
 const FIRST: usize = 0;
 
-/// The time that a host takes after its start to report its damage again, and to hear of the others'.
+/// The time that a host takes after its start to report its damage again, and to hear of the
+/// others'.
 const START_TIME: Duration = Duration::from_secs(10);
 
 /// The row of an empty object has no bit to flip, so another row is chosen.
@@ -104,7 +107,8 @@ fn damage_rows_and_grow(
     host.damage_database(&mut stress.cluster.world, planned.ok_or("there is no row to damage")?);
     stress.restart_host(FIRST)?;
     run_for(stress, START_TIME)?;
-    // A failed read tells the node of its damage. Otherwise it first meets the row when a peer asks for it.
+    // A failed read tells the node of its damage. Otherwise it first meets the row when a peer asks
+    // for it.
     if stress.rng.one_in(2) {
         read_objects(stress)?;
     }
@@ -209,7 +213,8 @@ fn check_status(stress: &Stress, status: &Status) -> Result<(), String> {
     }
 }
 
-/// Waits until the restored rows and their blocks have spread. Until then, the status must not be safe.
+/// Waits until the restored rows and their blocks have spread. Until then, the status must not be
+/// safe.
 fn wait_for_copies(stress: &mut Stress) -> Result<(), String> {
     let end = stress.cluster.world.now.after(SYNC_TIME);
     let mut was_called_safe = false;

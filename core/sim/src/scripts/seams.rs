@@ -144,7 +144,8 @@ fn kill_a_conditional_write(stress: &mut Stress) -> Result<(), String> {
     stress.expect_status(2, &ClientRequest::Get(KEY.to_owned()), 200).map(drop)
 }
 
-/// Gives roles to the first `count` of three hosts, and stores a copy on each. Returns the version of the layout.
+/// Gives roles to the first `count` of three hosts, and stores a copy on each. Returns the version
+/// of the layout.
 fn resize_cluster(stress: &mut Stress, count: u16) -> Result<u64, String> {
     let parameters =
         Parameters { replication: count, redundancy: Redundancy::Maximum, ..Parameters::default() };
@@ -245,7 +246,8 @@ fn remove_the_only_key(stress: &mut Stress) -> Result<(), String> {
 
 fn lock_many_versions(stress: &mut Stress) -> Result<(), String> {
     stress.retry_until_ok(&SET_DEFAULT_RETENTION)?;
-    // The lifecycle rules match its locked versions, too, and it sorts before the other expiring objects.
+    // The lifecycle rules match its locked versions, too, and it sorts before the other expiring
+    // objects.
     let locked = ClientRequest::PutWithChecksum("expiring/0".to_owned());
     (0..1500).try_for_each(|_| stress.retry_until_ok(&locked))?;
     stress.cluster.skip_time(3 * DAY);

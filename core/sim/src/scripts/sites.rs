@@ -23,7 +23,8 @@ const PRIMARY: [usize; 2] = [0, 2];
 const SITE: [usize; 2] = [1, 3];
 const KEYS: u64 = 6;
 
-/// Longer than both delays of a deletion, and than the rounds after which a site releases its old data.
+/// Longer than both delays of a deletion, and than the rounds after which a site releases its old
+/// data.
 const PAST_DELETION: Duration = Duration::from_mins(7);
 
 pub(crate) const LOST_PRIMARY_ZONE: Script = Script {
@@ -42,7 +43,8 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     (name == "lose-the-primary-zone").then_some(lose_the_primary_zone)
 }
 
-/// Objects are overwritten and deleted during a cut. Their rows then reach the other site, and their blocks do not.
+/// Objects are overwritten and deleted during a cut. Their rows then reach the other site, and
+/// their blocks do not.
 fn lose_the_primary_zone(stress: &mut Stress) -> Result<(), String> {
     set_primary_zone(stress)?;
     let len = content_of_blocks(stress, 3).len;

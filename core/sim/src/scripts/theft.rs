@@ -1,7 +1,8 @@
 //! A banned node keeps trying while the members restart, restore and lose disks.
 //!
-//! **The property:** it gets no row from a node that knew the ban, or could reach one that did. Rows pass only to admitted
-//! peers, so the network checks at each message to the thief that its sender has not admitted it.
+//! **The property:** it gets no row from a node that knew the ban, or could reach one that did.
+//! Rows pass only to admitted peers, so the network checks at each message to the thief that its
+//! sender has not admitted it.
 
 use mews_core::{daemon::startup::StartupError, node::TrustCommand, problem::code, trust::Keyring};
 

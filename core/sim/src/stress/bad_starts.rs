@@ -1,4 +1,5 @@
-//! Disasters at the start of a host. The power may also fail during that start, at any write to the database.
+//! Disasters at the start of a host. The power may also fail during that start, at any write to the
+//! database.
 
 use mews_core::{
     daemon::start::Step,
@@ -77,7 +78,8 @@ impl Stress {
         rewrite_in_format(&image, Format(format)).map_err(|error| error.to_string())
     }
 
-    /// Interrupts up to two starts, each within this number of disk operations. Then the host starts.
+    /// Interrupts up to two starts, each within this number of disk operations. Then the host
+    /// starts.
     fn boot_with_power_failures(&mut self, host: usize, steps_max: u64) -> Result<(), String> {
         let image = self.cluster.hosts[host].disk_image();
         for _ in 0..self.rng.below(3) {
@@ -93,7 +95,8 @@ impl Stress {
     }
 }
 
-/// Makes a database look as the release of this format has left it. In format 2, every second row has no checksum.
+/// Makes a database look as the release of this format has left it. In format 2, every second row
+/// has no checksum.
 fn rewrite_in_format(image: &DiskImage, format: Format) -> Result<(), redb::Error> {
     let database = Database::builder().create_with_backend(image.open())?;
     let transaction = database.begin_write()?;

@@ -1,4 +1,5 @@
-//! Checks that a status claims no more copies than the hosts really hold, and exactly their availability.
+//! Checks that a status claims no more copies than the hosts really hold, and exactly their
+//! availability.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +20,8 @@ use crate::{
 };
 
 impl Stress {
-    /// Checks the claims of one host about all hosts that it reaches, and about the loss of each of them. The objects
-    /// must be older than the status, which can be some seconds old.
+    /// Checks the claims of one host about all hosts that it reaches, and about the loss of each of
+    /// them. The objects must be older than the status, which can be some seconds old.
     pub(crate) fn check_copy_claims(&self, observer: usize) -> Result<(), String> {
         let Some(status) = self.read_claims(observer) else { return Ok(()) };
         let up: Vec<NodeId> = status.nodes.iter().filter(|it| it.up).map(|it| it.id).collect();
@@ -47,8 +48,8 @@ impl Stress {
         Ok(())
     }
 
-    /// Reads and overwrites the small objects with this prefix at every host. Each request must succeed exactly if
-    /// the host's status says so for the object's partition.
+    /// Reads and overwrites the small objects with this prefix at every host. Each request must
+    /// succeed exactly if the host's status says so for the object's partition.
     pub(crate) fn check_availability_claims(&mut self, prefix: &str) -> Result<(), String> {
         let mut row_keys = BTreeSet::new();
         for host in 0..self.cluster.hosts.len() {
@@ -75,8 +76,8 @@ impl Stress {
         Ok(())
     }
 
-    /// Checks each kind of request at a host, in a cluster whose hosts all hold everything. Reads the objects `large` and
-    /// `small`, and writes others.
+    /// Checks each kind of request at a host, in a cluster whose hosts all hold everything. Reads
+    /// the objects `large` and `small`, and writes others.
     pub(crate) fn check_request_claims(
         &mut self,
         host: usize,

@@ -42,7 +42,8 @@ impl Stress {
         self.abort_uploads()
     }
 
-    /// Reads the members from the current layout: of two layouts applied during a partition, only one has won.
+    /// Reads the members from the current layout: of two layouts applied during a partition, only
+    /// one has won.
     pub(crate) fn reload_members(&mut self) -> Result<(), String> {
         let newest = self.cluster.change_layout(0, |lineage| {
             lineage.current().cloned().ok_or_else(|| "there is no layout".to_owned())
@@ -53,9 +54,9 @@ impl Stress {
         Ok(())
     }
 
-    /// Aborts uploads that clients have left open, as a lifecycle rule would, because replaced parts are only dropped
-    /// then. An upload that was never acknowledged may be on one replica only. Until it has spread, readers of the
-    /// others do not find it.
+    /// Aborts uploads that clients have left open, as a lifecycle rule would, because replaced
+    /// parts are only dropped then. An upload that was never acknowledged may be on one replica
+    /// only. Until it has spread, readers of the others do not find it.
     pub(crate) fn abort_uploads(&mut self) -> Result<(), String> {
         let mut left = Vec::new();
         for _ in 0..3 {
@@ -104,13 +105,15 @@ impl Stress {
                 convergence::check_convergence(&self.cluster).join("; ")
             ));
         }
-        // All replicas are equal, so unanswered writes have either left nothing, or have permanently taken effect.
+        // All replicas are equal, so unanswered writes have either left nothing, or have
+        // permanently taken effect.
         self.clients.timeline.mark_converged();
         self.bucket_clients.mark_converged();
         reference_check::check_references(&self.cluster)
     }
 
-    /// All hosts are off for a month. After that and the operator's repairs, everything on them must be consistent.
+    /// All hosts are off for a month. After that and the operator's repairs, everything on them
+    /// must be consistent.
     pub(crate) fn check_after_downtime(&mut self) -> Result<(), String> {
         let had_faults = self.plan.script.is_some() || self.cluster.world.stats.has_faults();
         self.discard_held_rows();
@@ -133,7 +136,8 @@ impl Stress {
         let now = self.cluster.world.now;
         self.run_until(now.after(ORPHAN_SEARCH_TIME))?;
         if self.plan.options.has_failing_disks && self.plan.options.data_dirs > Some(1) {
-            // A file that has just moved to another directory is too young for that search, but not for the next day's.
+            // A file that has just moved to another directory is too young for that search, but not
+            // for the next day's.
             self.cluster.skip_time(DAY);
             self.run_until(self.cluster.world.now.after(ORPHAN_SEARCH_TIME))?;
         }
@@ -157,8 +161,9 @@ impl Stress {
         self.empty_quarantine()
     }
 
-    /// Whether a fast clock has dated a block file to the end of the downtime. No node can tell such a file from one that
-    /// is being written, so only a later day's search may take it for an orphan.
+    /// Whether a fast clock has dated a block file to the end of the downtime. No node can tell
+    /// such a file from one that is being written, so only a later day's search may take it for an
+    /// orphan.
     fn has_file_dated_today(&self) -> Result<bool, String> {
         let now = self.cluster.world.true_time();
         let today = now.before(HOUR)..now.after(DAY + HOUR);

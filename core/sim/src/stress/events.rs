@@ -7,12 +7,13 @@ use mews_core::store::{Snapshot, Table};
 use super::Stress;
 use crate::host::Host;
 
-/// The time in which all events are delivered: a few turns of the replicas, and the pauses after failures.
+/// The time in which all events are delivered: a few turns of the replicas, and the pauses after
+/// failures.
 const DELIVERY_TIMEOUT: Duration = Duration::from_hours(1);
 
 impl Stress {
-    /// Waits until no event is queued, and compares those that were delivered with the acknowledged requests. Later ones
-    /// are not checked, because disasters destroy disks.
+    /// Waits until no event is queued, and compares those that were delivered with the acknowledged
+    /// requests. Later ones are not checked, because disasters destroy disks.
     pub(super) fn check_events(&mut self) -> Result<(), String> {
         if !self.plan.emits_events() {
             return Ok(());

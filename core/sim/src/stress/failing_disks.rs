@@ -1,8 +1,9 @@
 //! Injects [disk faults](DiskFault) into a run of a cluster.
 //!
-//! **Invariant:** these faults never destroy the last copy, so the checkers excuse no loss. Outages strike any host.
-//! Lasting damage strikes only the *victims*, which are fewer than the copies. The first victim may lose any row, because
-//! a write quorum has another host. Every other row or block is damaged only if a host that is no victim has it.
+//! **Invariant:** these faults never destroy the last copy, so the checkers excuse no loss. Outages
+//! strike any host. Lasting damage strikes only the *victims*, which are fewer than the copies. The
+//! first victim may lose any row, because a write quorum has another host. Every other row or block
+//! is damaged only if a host that is no victim has it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -168,7 +169,8 @@ impl Stress {
         Ok(())
     }
 
-    /// Checks the claims of a host for as long as it has not noticed all gaps in its copied directory.
+    /// Checks the claims of a host for as long as it has not noticed all gaps in its copied
+    /// directory.
     pub(crate) fn watch_copied_dir(&mut self, host: usize) -> Result<(), String> {
         self.check_copied_dir(host)?;
         if self.disks.uncopied_blocks.iter().any(|(of, _)| *of == host) {
@@ -177,7 +179,8 @@ impl Stress {
         Ok(())
     }
 
-    /// A read whose replicas answer with damage fails with 500. That is as true as a 503 once two databases have been damaged.
+    /// A read whose replicas answer with damage fails with 500. That is as true as a 503 once two
+    /// databases have been damaged.
     pub(super) fn excuse_damaged_quorum(&self, mut response: HttpResponse) -> HttpResponse {
         if response.head.status != 500 || self.disks.damaged_hosts.len() < 2 {
             return response;

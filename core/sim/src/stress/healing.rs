@@ -1,5 +1,5 @@
-//! The end of a run with failing disks. The cluster must become whole, by itself or by the advice of its problems, and
-//! its disks must bear out each claim on the way.
+//! The end of a run with failing disks. The cluster must become whole, by itself or by the advice
+//! of its problems, and its disks must bear out each claim on the way.
 
 use std::time::Duration;
 
@@ -39,8 +39,8 @@ impl Stress {
         }
         self.wait_for_remedies(Self::find_known_problem)?;
         if self.find_damage()?.is_some() {
-            // Damage is unknown until a read meets it. After two days without power, the caches are empty, and the daily
-            // snapshot and the scrub read everything.
+            // Damage is unknown until a read meets it. After two days without power, the caches are
+            // empty, and the daily snapshot and the scrub read everything.
             self.heal_after_downtime(2 * SCRUB_INTERVAL)?;
         }
         if self.disks.has_damaged_queue {
@@ -68,7 +68,8 @@ impl Stress {
         self.find_known_problem()?.map_or_else(|| self.find_damage(), |problem| Ok(Some(problem)))
     }
 
-    /// Lets time pass until nothing is wrong. Checks the claims of all hosts meanwhile, and follows their advice.
+    /// Lets time pass until nothing is wrong. Checks the claims of all hosts meanwhile, and follows
+    /// their advice.
     fn wait_for_remedies(
         &mut self,
         find_wrong: impl Fn(&Self) -> Result<Option<String>, String>,
@@ -124,7 +125,8 @@ impl Stress {
                 |it: &Problem| it.is_any(&[code::FAILED_BLOCKS, code::MISSING_BLOCKS]);
             // If all holders fail to fetch a block, none of them is known to be complete.
             problems.retain(|problem| !problem.is(code::UNREACHABLE_BLOCKS));
-            // No host may have the file of an unacknowledged write. Its data is dropped after a day.
+            // No host may have the file of an unacknowledged write. Its data is dropped after a
+            // day.
             let lacks_only_garbage = !problems.is_empty()
                 && problems.iter().all(is_failed_fetch)
                 && status.copy_progress().blocks == status.copy_progress().failed
@@ -175,8 +177,8 @@ impl Stress {
         Ok(None)
     }
 
-    /// A claim of health, of complete copies or of a drained node that the disks refute. The deletion of a copy is such a
-    /// claim, too.
+    /// A claim of health, of complete copies or of a drained node that the disks refute. The
+    /// deletion of a copy is such a claim, too.
     fn find_false_claim(&self) -> Result<Option<String>, String> {
         // A host that has just gone down is still in the others' status.
         if self.count_down_hosts() > 0 {
@@ -210,7 +212,8 @@ impl Stress {
         Ok(lack.map(|lack| format!("the cluster is called healthy, but {lack}")))
     }
 
-    /// Fails if a host counts itself as a complete copy, and believes to have a block that its copied directory lacks.
+    /// Fails if a host counts itself as a complete copy, and believes to have a block that its
+    /// copied directory lacks.
     pub(super) fn check_copied_dir(&mut self, number: usize) -> Result<(), String> {
         let host = &self.cluster.hosts[number];
         let Some(status) = host.status(&self.cluster.world) else { return Ok(()) };
@@ -255,16 +258,17 @@ impl Stress {
             } else if has(&[code::DATA_LOSS, code::RECENT_WRITES_LOST, code::UNREADABLE_OBJECTS]) {
                 self.confirm_warning(host, "loss");
             } else if has(&[code::HELD_ROWS]) {
-                // No fault has destroyed a last copy. So the history shows it if this loses an acknowledged write.
+                // No fault has destroyed a last copy. So the history shows it if this loses an
+                // acknowledged write.
                 self.confirm_warning(host, "deletion");
             }
         }
         Ok(())
     }
 
-    /// The data of a held row stays until the operator decides. A member holds only deleted objects, because no fault has
-    /// destroyed a last copy. So the history shows it if this loses an acknowledged write.
-    /// Returns whether any member held rows.
+    /// The data of a held row stays until the operator decides. A member holds only deleted
+    /// objects, because no fault has destroyed a last copy. So the history shows it if this loses
+    /// an acknowledged write. Returns whether any member held rows.
     pub(super) fn discard_held_rows(&mut self) -> bool {
         let mut has_found_rows = false;
         for host in self.members.clone() {
@@ -278,7 +282,8 @@ impl Stress {
         has_found_rows
     }
 
-    /// Unused data stays until the operator has accepted each loss. The acceptance excuses nothing in the history.
+    /// Unused data stays until the operator has accepted each loss. The acceptance excuses nothing
+    /// in the history.
     pub(super) fn accept_losses(&mut self) {
         for host in 0..self.cluster.hosts.len() {
             let loss = self.cluster.hosts[host].inspect(|rows| rows.get(Table::Meta, LOSS_KEY));

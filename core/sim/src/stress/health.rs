@@ -1,5 +1,5 @@
-//! Checks a claim of health as soon as a host makes it: every acknowledged object has all its copies, and can be read at
-//! every host.
+//! Checks a claim of health as soon as a host makes it: every acknowledged object has all its
+//! copies, and can be read at every host.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::{
     host::{Crash, Host},
 };
 
-/// A status can be this old: a hanging connection times out after 15 s, and the calls on it after another 10 s.
+/// A status can be this old: a hanging connection times out after 15 s, and the calls on it after
+/// another 10 s.
 pub(super) const STATUS_AGE_MAX: Duration = Duration::from_secs(26);
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -38,9 +39,9 @@ impl Stress {
         self.run_until(end)
     }
 
-    /// Wipes the removed hosts that keep unconfirmed rows, as their operator would. That must lose no acknowledged
-    /// object. A wipe would hide a stalled hand-over, so each of them must first have judged all
-    /// its rows, within `wait`. Returns whether there were any.
+    /// Wipes the removed hosts that keep unconfirmed rows, as their operator would. That must lose
+    /// no acknowledged object. A wipe would hide a stalled hand-over, so each of them must first
+    /// have judged all its rows, within `wait`. Returns whether there were any.
     pub(super) fn wipe_unconfirmed_hosts(&mut self, wait: Duration) -> Result<bool, String> {
         self.wait_until("a hand-over does not end", wait, POLL_INTERVAL, |stress| {
             let holding = stress.list_unconfirmed_hosts()?;
@@ -69,7 +70,8 @@ impl Stress {
         Ok(holding.map(|(host, node)| (host, node.notices.doubt)).collect())
     }
 
-    /// Waits for a claim of health, unless a host needs its operator. Then reads every object at every host.
+    /// Waits for a claim of health, unless a host needs its operator. Then reads every object at
+    /// every host.
     pub(super) fn wait_for_health(&mut self) -> Result<(), String> {
         let end = self.cluster.world.now.after(CONVERGE_TIMEOUT);
         while !self.is_health_checked {
@@ -79,7 +81,8 @@ impl Stress {
             if status.nodes.iter().any(|node| node.needs_operator()) {
                 return Ok(());
             }
-            // The only file of an unacknowledged write may be lost with a disk. Its data is dropped after a day.
+            // The only file of an unacknowledged write may be lost with a disk. Its data is dropped
+            // after a day.
             if status.copy_progress().failed > 0 {
                 return Ok(());
             }

@@ -19,7 +19,8 @@ pub(crate) const DAY: Duration = Duration::from_hours(24);
 /// The average number of snapshots that each host makes while the clients work.
 const SNAPSHOTS_PER_HOST: u64 = 3;
 
-/// A hold ends five days after its snapshot. A wrong clock may cost a day, and so may each wait for a daily job.
+/// A hold ends five days after its snapshot. A wrong clock may cost a day, and so may each wait for
+/// a daily job.
 const HOLD_DAYS_MAX: u32 = 9;
 
 /// Nothing expires for this long while data is in doubt.
@@ -49,7 +50,8 @@ impl RunPlan {
 }
 
 impl Stress {
-    /// Call for each request. The clients work for a minute, so the day of a host must end early to meet their faults.
+    /// Call for each request. The clients work for a minute, so the day of a host must end early to
+    /// meet their faults.
     pub(super) fn end_day_at_random(&mut self) {
         let count = SNAPSHOTS_PER_HOST * self.cluster.hosts.len() as u64;
         if !self.plan.options.checks_holds || !self.rng.one_in(self.plan.ops / count) {
@@ -172,7 +174,8 @@ fn check_deleted(host: &Host, blocks: &BTreeSet<Hash>) -> Result<(), String> {
     Ok(())
 }
 
-/// The blocks that wait for their deletion, except for those that a site keeps until it has caught up.
+/// The blocks that wait for their deletion, except for those that a site keeps until it has caught
+/// up.
 fn read_unreferenced(rows: &dyn Snapshot) -> Result<BTreeSet<Hash>, StoreError> {
     let mut blocks = BTreeSet::new();
     let mut cursor = rows.cursor(Table::BlockCount, &[], None)?;

@@ -37,14 +37,15 @@ impl Stress {
         Ok(())
     }
 
-    /// The days by which a clock must be ahead, so that the rules would remove everything. The only storage host has
-    /// nobody to ask, and believes its clock after a day.
+    /// The days by which a clock must be ahead, so that the rules would remove everything. The only
+    /// storage host has nobody to ask, and believes its clock after a day.
     pub(crate) fn days_beyond_rules(&self) -> i64 {
         let has_witness = self.members.len() - self.plan.gateways > 1;
         if self.plan.workload.lifecycle && has_witness { DAYS_BEYOND_RULES } else { 0 }
     }
 
-    /// Tells the only storage host that its clock is right, as its operator would after a long absence.
+    /// Tells the only storage host that its clock is right, as its operator would after a long
+    /// absence.
     pub(crate) fn confirm_clock(&mut self) -> Result<(), String> {
         if self.members.len() - self.plan.gateways > 1 {
             return Ok(());
@@ -52,7 +53,8 @@ impl Stress {
         self.confirm_clocks_of(self.members.clone())
     }
 
-    /// The hosts whose clock was ahead for so long that they doubt its correction. They leave orphans alone for a day.
+    /// The hosts whose clock was ahead for so long that they doubt its correction. They leave
+    /// orphans alone for a day.
     pub(crate) fn list_set_back_clocks(&self) -> Vec<usize> {
         let hosts = self.cluster.hosts.iter().filter(|host| {
             let now = host.now(&self.cluster.world);

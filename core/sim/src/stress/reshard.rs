@@ -32,7 +32,8 @@ impl Stress {
         rows.flatten().collect()
     }
 
-    /// Whether a request may get 503 because of resharding. Buckets that clients create may reshard at any time.
+    /// Whether a request may get 503 because of resharding. Buckets that clients create may reshard
+    /// at any time.
     pub(super) fn may_meet_reshard(&self, is_bucket_client: bool) -> bool {
         let has_moved = |row: &BucketRow| row.reshard.is_some() && row.active_reshard().is_none();
         let is_behind =
@@ -41,8 +42,8 @@ impl Stress {
             && (is_bucket_client || self.read_bucket_rows(&self.members).into_iter().any(is_behind))
     }
 
-    /// Sends the first requests without faults, and waits until resharding begins, so that it overlaps with the faults.
-    /// Returns the number of remaining requests.
+    /// Sends the first requests without faults, and waits until resharding begins, so that it
+    /// overlaps with the faults. Returns the number of remaining requests.
     pub(super) fn fill_until_reshard(&mut self) -> Result<u64, String> {
         if self.plan.options.config.resharding.is_none() {
             return Ok(0);

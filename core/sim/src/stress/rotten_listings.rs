@@ -1,5 +1,6 @@
-//! A listing shows an empty object in place of a damaged row, if no sound copy of that row can be reached. The checker
-//! excuses such an entry only on the evidence of the simulated disks and connections, never on a node's word.
+//! A listing shows an empty object in place of a damaged row, if no sound copy of that row can be
+//! reached. The checker excuses such an entry only on the evidence of the simulated disks and
+//! connections, never on a node's word.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ type Route = (usize, Option<u64>);
 pub(super) struct ListingEvidence {
     /// The hosts that the listing's host can reach.
     routes: BTreeSet<Route>,
-    /// The keys of the object rows that are damaged somewhere, each with the holders of a sound copy.
+    /// The keys of the object rows that are damaged somewhere, each with the holders of a sound
+    /// copy.
     damaged_rows: BTreeMap<Vec<u8>, BTreeSet<usize>>,
 }
 

@@ -8,7 +8,8 @@ use crate::{client::ClientRequest, host::HttpResponse};
 /// The maximum time until all requests of clients are answered or given up.
 const STUCK_TIMEOUT: Duration = Duration::from_mins(20);
 
-/// The maximum number of events in that time. In [`STUCK_TIMEOUT`], a busy host has some hundred thousand.
+/// The maximum number of events in that time. In [`STUCK_TIMEOUT`], a busy host has some hundred
+/// thousand.
 const STUCK_STEPS: u64 = 1_000_000;
 
 impl Stress {

@@ -47,7 +47,8 @@ impl Stress {
         Ok(())
     }
 
-    /// Starts the machines, waits until they are connected, and creates the first layout, the bucket and the key.
+    /// Starts the machines, waits until they are connected, and creates the first layout, the
+    /// bucket and the key.
     pub(crate) fn create_empty_cluster(
         &mut self,
         capacity: fn(&mut Rng) -> u64,
@@ -95,8 +96,8 @@ impl Stress {
             let slot = Arc::into_inner(slot).and_then(|slot| slot.into_inner());
             match slot.ok_or("the bucket was never made")? {
                 Ok(_) => break,
-                // Of two connections between the same nodes, one is closed, together with its calls in flight. Others break.
-                // A new one is busy until its peer is admitted.
+                // Of two connections between the same nodes, one is closed, together with its calls
+                // in flight. Others break. A new one is busy until its peer is admitted.
                 Err(QuickstartError::Peer(
                     PeerError::Unreachable | PeerError::TimedOut | PeerError::Busy,
                 )) => has_failed = true,
@@ -164,8 +165,8 @@ impl Stress {
         Role { zone: format!("zone-{}", self.cluster.net.zone(host)), capacity, tags: Vec::new() }
     }
 
-    /// Waits until all hosts have the access key. The rows of an attempt that failed may be on host 0 alone, where the next
-    /// attempt finds them.
+    /// Waits until all hosts have the access key. The rows of an attempt that failed may be on host
+    /// 0 alone, where the next attempt finds them.
     pub(crate) fn wait_for_access_key(&mut self) -> Result<(), String> {
         let lacks = |host: &&Host| {
             host.peek(|rows| rows.get(Table::AccessKey, access_key().id.as_bytes())) == Some(None)

@@ -1,4 +1,5 @@
-//! The operator's repairs, which free unclaimed data, and the checks against leaks before and after them.
+//! The operator's repairs, which free unclaimed data, and the checks against leaks before and after
+//! them.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use super::{CONVERGE_TIMEOUT, RECOVERY_TIME, Stress, holds::DAY};
 use crate::{convergence, host::Host};
 
 impl Stress {
-    /// `mews repair` for the three kinds of unclaimed data. `free_unclaimed` is the field of the request.
+    /// `mews repair` for the three kinds of unclaimed data. `free_unclaimed` is the field of the
+    /// request.
     pub(crate) fn launch_repairs(
         &mut self,
         host: usize,
@@ -31,7 +33,8 @@ impl Stress {
         Ok(())
     }
 
-    /// Runs these repairs on all running hosts to their end, with `--yes` and without a limit for orphans.
+    /// Runs these repairs on all running hosts to their end, with `--yes` and without a limit for
+    /// orphans.
     pub(crate) fn free_unclaimed_data(&mut self) -> Result<(), String> {
         self.accept_losses();
         self.confirm_clocks_of_former_members()?;
@@ -50,8 +53,8 @@ impl Stress {
         })
     }
 
-    /// Beside a single storage host, a host without a role also stalls its repairs after a jump of its clock, and asks
-    /// the operator for a confirmation.
+    /// Beside a single storage host, a host without a role also stalls its repairs after a jump of
+    /// its clock, and asks the operator for a confirmation.
     fn confirm_clocks_of_former_members(&mut self) -> Result<(), String> {
         if self.members.len() > self.plan.gateways + 1 {
             return Ok(());
@@ -74,7 +77,8 @@ impl Stress {
         Ok(())
     }
 
-    /// Counts what a converged cluster has left to its operator. A run without faults must leave nothing.
+    /// Counts what a converged cluster has left to its operator. A run without faults must leave
+    /// nothing.
     pub(super) fn count_unclaimed_data(&mut self, had_faults: bool) -> Result<(), String> {
         let rows = convergence::check_idle_cluster(&self.cluster);
         let files = self.count_quarantined_files();
@@ -82,7 +86,8 @@ impl Stress {
         stats.leak_checks += 1;
         stats.unclaimed_rows += rows.len() as u64;
         stats.quarantined_files += files as u64;
-        // Simulated deputies take over a slice within seconds, so two nodes may copy its block lists without a fault.
+        // Simulated deputies take over a slice within seconds, so two nodes may copy its block
+        // lists without a fault.
         let may_leave_rows = self.plan.options.config.resharding.is_some();
         if had_faults || ((rows.is_empty() || may_leave_rows) && files == 0) {
             return Ok(());

@@ -8,7 +8,8 @@ use super::{RECOVERY_TIME, Stress};
 use crate::host::{Crash, Host};
 
 impl Stress {
-    /// Upgrades a random host. Sometimes downgrades one instead, as long as no node would refuse it.
+    /// Upgrades a random host. Sometimes downgrades one instead, as long as no node would refuse
+    /// it.
     pub(crate) fn change_release(&mut self) {
         let hosts = &self.cluster.hosts;
         let required = hosts.iter().filter_map(Host::required_level);

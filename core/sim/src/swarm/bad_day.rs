@@ -51,7 +51,8 @@ impl RunPlan {
         self.bad_day = Some(BadDay::choose(&mut rng, joins));
     }
 
-    /// Gives the careful operator one node for each letter, at that site, and no NAT. Capitals at the end are gateways.
+    /// Gives the careful operator one node for each letter, at that site, and no NAT. Capitals at
+    /// the end are gateways.
     pub(crate) fn set_sites(&mut self, letters: &str) -> Result<(), String> {
         let day = self.bad_day.as_mut().ok_or("`sites` needs `bad_day = yes` before it")?;
         day.joins = None;

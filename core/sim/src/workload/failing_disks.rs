@@ -1,7 +1,8 @@
 //! The [disk faults](DiskFault) of a single machine.
 //!
-//! Outages strike while the clients work, and must lose nothing. Lasting damage destroys the only copy, so it strikes
-//! after all other checks. The objects that can still be read then tell exactly what a remedy must keep.
+//! Outages strike while the clients work, and must lose nothing. Lasting damage destroys the only
+//! copy, so it strikes after all other checks. The objects that can still be read then tell exactly
+//! what a remedy must keep.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -219,7 +220,8 @@ impl SingleNodeRun {
         Ok(None)
     }
 
-    /// Runs `mewsd salvage`, and lets the jobs do their worst. Returns the objects that can be read then.
+    /// Runs `mewsd salvage`, and lets the jobs do their worst. Returns the objects that can be read
+    /// then.
     fn salvage_database(
         &mut self,
         written: &Objects,
@@ -244,7 +246,8 @@ impl SingleNodeRun {
         Ok(left)
     }
 
-    /// Reads all keys. An expected object may fail, but must not have other bytes, nor be absent unless it `may_vanish`.
+    /// Reads all keys. An expected object may fail, but must not have other bytes, nor be absent
+    /// unless it `may_vanish`.
     fn read_objects(&mut self, expected: &Objects, may_vanish: bool) -> Result<Objects, String> {
         let mut objects = Objects::new();
         for key in self.clients.timeline.keys() {
@@ -352,8 +355,9 @@ impl SingleNodeRun {
     }
 }
 
-/// Those of these removed files whose blocks the node now lacks. A block that was stored during an outage of its directory
-/// has a second file in another one, and a start writes the blocks in its journal again.
+/// Those of these removed files whose blocks the node now lacks. A block that was stored during an
+/// outage of its directory has a second file in another one, and a start writes the blocks in its
+/// journal again.
 fn select_lost_files(host: &Host, files: Vec<(Hash, String)>) -> Vec<String> {
     let lost = files.into_iter().filter(|(block, _)| !host.has_sound_file(*block));
     lost.map(|(_, path)| path).collect()

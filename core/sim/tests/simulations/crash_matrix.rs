@@ -1,20 +1,21 @@
-//! Crashes at every effect boundary of every kind of write. No acknowledged write is lost, no other write is half done,
-//! and after a long downtime every row and block is either referenced or gone.
+//! Crashes at every effect boundary of every kind of write. No acknowledged write is lost, no other
+//! write is half done, and after a long downtime every row and block is either referenced or gone.
 
 use mews_sim::{
     crash_matrix::{CrashCase, sweep_crash_points},
     host::HostOptions,
 };
 
-/// The number of seeds per case. Each has other delays, groups and remains of unsynced data. `MEWS_SIM_SEEDS` sets
-/// more.
+/// The number of seeds per case. Each has other delays, groups and remains of unsynced data.
+/// `MEWS_SIM_SEEDS` sets more.
 const SEEDS: u64 = 1;
 
 fn assert_survives_crashes(case: CrashCase) {
     let seeds = std::env::var("MEWS_SIM_SEEDS").map(|seeds| seeds.parse().expect("a number"));
     let mut options = HostOptions::default();
     if case == CrashCase::Complete {
-        // Its parts have 5 MiB. With blocks of the usual size, their preparation would take nearly all the time.
+        // Its parts have 5 MiB. With blocks of the usual size, their preparation would take nearly
+        // all the time.
         options.config.block_size = 1 << 20;
     }
     for seed in 1..=seeds.unwrap_or(SEEDS) {

@@ -8,7 +8,8 @@ use mews_sim::{
 
 use crate::search;
 
-/// Starts the host, with a power failure at this step of either disk. Returns whether the start was complete before.
+/// Starts the host, with a power failure at this step of either disk. Returns whether the start was
+/// complete before.
 fn crash_during_boot(cluster: &mut Cluster, step: u64) -> bool {
     let disk_image = cluster.hosts[0].disk_image();
     let disk = cluster.hosts[0].disk();

@@ -1,5 +1,5 @@
-//! Tests `.ci/seeds` with the output of the real simulator. In `fresh_seeds.sh`, clusters fail, single nodes crash,
-//! and scenarios pass.
+//! Tests `.ci/seeds` with the output of the real simulator. In `fresh_seeds.sh`, clusters fail,
+//! single nodes crash, and scenarios pass.
 
 use std::process::{Command, Output};
 

@@ -1,4 +1,5 @@
-//! The journal under torn and lost writes: no committed transaction is lost, and none is applied twice or in part.
+//! The journal under torn and lost writes: no committed transaction is lost, and none is applied
+//! twice or in part.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ use crate::search;
 const BUCKET: BucketId = BucketId([5; 16]);
 const DELAYS: DeletionDelays = DeletionDelays { block: Duration::ZERO, tombstone: Duration::ZERO };
 
-/// Writes the object with this number. Objects are counted, so that a batch applied twice, or in part, is noticed.
+/// Writes the object with this number. Objects are counted, so that a batch applied twice, or in
+/// part, is noticed.
 fn build_put(number: u64) -> Batch {
     let version = VersionId::new(Stamp(number + 1), [1; 8]);
     let value = encode(&ObjectRow::new(version, Content::Inline(Meta::default())));
@@ -77,8 +79,8 @@ fn count_and_check_objects(db: &Database) -> u64 {
     count
 }
 
-/// Commits groups until the disk fails, at most 30. Returns the number of objects committed, and of those in the group
-/// that failed.
+/// Commits groups until the disk fails, at most 30. Returns the number of objects committed, and of
+/// those in the group that failed.
 fn commit_until_failure(db: &Database, mut done: u64, seed: &mut Seed) -> (u64, u64) {
     for _ in 0..30 {
         let group: Vec<Batch> = (0..=seed.below(3)).map(|more| build_put(done + more)).collect();
@@ -90,8 +92,8 @@ fn commit_until_failure(db: &Database, mut done: u64, seed: &mut Seed) -> (u64, 
     (done, 0)
 }
 
-/// Fails the power at this step of a run that makes several checkpoints, and then while the store starts again. The
-/// second run writes records with the same numbers over the remains of the first.
+/// Fails the power at this step of a run that makes several checkpoints, and then while the store
+/// starts again. The second run writes records with the same numbers over the remains of the first.
 fn fail_power_at(step: u64) -> bool {
     let mut seed = Seed::new([u8::try_from(step % 251).expect("small"); 32]);
     let database_disk = DatabaseDisk::new(Engine::Redb);

@@ -1,5 +1,5 @@
-//! Each fault has a setting in which it must be caught. Continuous integration plants them all with `mews-sim faults`,
-//! because without optimisation that would take ten times as long.
+//! Each fault has a setting in which it must be caught. Continuous integration plants them all with
+//! `mews-sim faults`, because without optimisation that would take ten times as long.
 
 use mews_sim::{fault::PlantedFault, planted};
 

@@ -1,4 +1,5 @@
-//! Like `mews_golden::search`, with a switch of its own: without optimisation, the full sizes take minutes.
+//! Like `mews_golden::search`, with a switch of its own: without optimisation, the full sizes take
+//! minutes.
 
 pub fn is_quick() -> bool {
     !mews_golden::is_switched_on("FULL_SIMULATION")

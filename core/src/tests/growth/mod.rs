@@ -1,7 +1,8 @@
-//! The checker of growth: ten times the store costs at most ten times as much, also in the background.
+//! The checker of growth: ten times the store costs at most ten times as much, also in the
+//! background.
 //!
-//! It counts the cost of each job, repair and call of the console in two stores, of which one has ten times as much of one
-//! [`Dimension`]. `--nocapture` shows the counts.
+//! It counts the cost of each job, repair and call of the console in two stores, of which one has
+//! ten times as much of one [`Dimension`]. `--nocapture` shows the counts.
 
 mod calls;
 mod jobs;
@@ -77,7 +78,8 @@ struct Checker {
 }
 
 impl Checker {
-    /// Runs a scenario on a copy of each store. A failed assertion in it does not hide the other scenarios.
+    /// Runs a scenario on a copy of each store. A failed assertion in it does not hide the other
+    /// scenarios.
     fn compare(&mut self, subject: &str, scenario: impl Fn(&mut Store)) {
         let run = |store: &mut Store| {
             let mut copy = store.fork();

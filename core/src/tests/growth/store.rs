@@ -1,4 +1,5 @@
-//! A small store that behaves like a large one: a bucket has one shard, all blocks share a folder, and pages are short.
+//! A small store that behaves like a large one: a bucket has one shard, all blocks share a folder,
+//! and pages are short.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Derives the [state](DiskStatus) of each data directory from its [calls](super::watch) and its file system.
+//! Derives the [state](DiskStatus) of each data directory from its [calls](super::watch) and its
+//! file system.
 
 use std::sync::{Arc, PoisonError, atomic::Ordering::Relaxed};
 
@@ -22,7 +23,8 @@ pub struct FileSystemInfo {
     /// Changes when an entry of the directory itself is added or removed.
     pub change_stamp: u64,
     pub space: Space,
-    /// The bytes of all files. As in `df`, the part that only root may use is neither used nor available.
+    /// The bytes of all files. As in `df`, the part that only root may use is neither used nor
+    /// available.
     pub used: u64,
     pub writable: bool,
     /// Too few inodes are free for another block.
@@ -32,13 +34,14 @@ pub struct FileSystemInfo {
 }
 
 impl BlockStore {
-    /// Call each second. Never waits for a disk. True if calls skip another directory from now on: the shell then replaces the
-    /// threads that may be stuck in it.
+    /// Call each second. Never waits for a disk. True if calls skip another directory from now on:
+    /// the shell then replaces the threads that may be stuck in it.
     pub fn tick(&self, now: Timestamp) -> bool {
         self.dirs.dirs.iter().filter(|dir| dir.watch.tick(now)).count() > 0
     }
 
-    /// Whether a directory is slow, but does not hang yet. Work that has failed for want of it should wait.
+    /// Whether a directory is slow, but does not hang yet. Work that has failed for want of it
+    /// should wait.
     pub fn has_slow_dir(&self) -> bool {
         self.dirs.dirs.iter().any(|dir| dir.watch.is_slow())
     }
@@ -53,7 +56,8 @@ impl BlockStore {
         Ok(self.dirs.disk.enter(dir, access)?.begin_call(access))
     }
 
-    /// Call every few seconds, on a thread that may hang with the directory. Touches its disk only after a sign of trouble.
+    /// Call every few seconds, on a thread that may hang with the directory. Touches its disk only
+    /// after a sign of trouble.
     pub fn check_dir(
         &self,
         index: usize,
@@ -87,8 +91,9 @@ impl BlockStore {
         }
     }
 
-    /// Whether a directory was wiped or replaced since the start, and has a marker again. It counts as missing until the
-    /// node restarts. Touches only the disk of a missing directory, and may hang with it.
+    /// Whether a directory was wiped or replaced since the start, and has a marker again. It counts
+    /// as missing until the node restarts. Touches only the disk of a missing directory, and may
+    /// hang with it.
     pub fn is_new_dir(&self, index: usize) -> bool {
         let dir = &self.dirs.dirs[index];
         let is_missing = dir.watch.lock().describe_absence().is_some();
@@ -154,7 +159,8 @@ impl BlockStore {
         disk.finish(&dir.path, |disk| trial.write(disk, &dir.tmp_path(), self.dirs.reserve))
     }
 
-    /// The data directories in the order of the configuration, with their last measurements. Never waits for a disk.
+    /// The data directories in the order of the configuration, with their last measurements. Never
+    /// waits for a disk.
     pub fn list_disks(&self) -> Vec<(DiskStatus, Option<FileSystemInfo>)> {
         self.dirs.dirs.iter().map(|dir| self.describe_dir(dir)).collect()
     }
@@ -165,7 +171,8 @@ impl BlockStore {
         self.dirs.dirs.iter().map(take).collect()
     }
 
-    /// The definition of a full data disk. Uploads stop before the last bytes above the reserve are used.
+    /// The definition of a full data disk. Uploads stop before the last bytes above the reserve are
+    /// used.
     fn refuses_whole_block(&self, info: &FileSystemInfo) -> bool {
         let usable = info.space.usable_bytes(self.dirs.reserve);
         info.lacks_inodes || usable < u64::from(self.block_size.max(1))

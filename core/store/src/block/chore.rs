@@ -1,4 +1,5 @@
-//! Maintenance of the own node's block files, as effects. Background jobs issue them and decide what to do.
+//! Maintenance of the own node's block files, as effects. Background jobs issue them and decide
+//! what to do.
 
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
@@ -21,15 +22,16 @@ pub enum BlockChore {
     Measure(Vec<Hash>),
     /// As `Measure`, for the files that are quarantined as orphans.
     MeasureOrphans(Vec<Hash>),
-    /// Verify one block against its hash. A damaged file is quarantined (set aside). Quarantined files are removed if
-    /// the block is intact again → [`ChoreReport::Checked`].
+    /// Verify one block against its hash. A damaged file is quarantined (set aside). Quarantined
+    /// files are removed if the block is intact again → [`ChoreReport::Checked`].
     Verify(Hash),
     /// As `Verify`, but does not look for quarantined files beside a sound one.
     Scrub(Hash),
-    /// As `Verify`, and makes the name of a sound file durable: it may be from a write that failed before its last sync.
+    /// As `Verify`, and makes the name of a sound file durable: it may be from a write that failed
+    /// before its last sync.
     VerifyAndSync(Hash),
-    /// Find out whether the files of a block are orphans: no row counts it, and it was not written recently →
-    /// [`ChoreReport::Orphan`].
+    /// Find out whether the files of a block are orphans: no row counts it, and it was not written
+    /// recently → [`ChoreReport::Orphan`].
     Orphan {
         block: Hash,
         /// The time, by the clock of the machine that the disk is on.
@@ -49,16 +51,19 @@ pub enum BlockChore {
     /// Look for empty files in the data directories with these paths → [`ChoreReport::Files`], with
     /// the blocks that have one.
     FindEmptyFiles { dirs: BTreeSet<String>, blocks: Vec<Hash> },
-    /// Look for the files of these blocks → [`ChoreReport::Files`], with the blocks that have none on a working disk.
+    /// Look for the files of these blocks → [`ChoreReport::Files`], with the blocks that have none
+    /// on a working disk.
     Search {
         blocks: Vec<Hash>,
-        /// The files may be from a copy that has ended before this time. Those that it has written last are verified.
+        /// The files may be from a copy that has ended before this time. Those that it has written
+        /// last are verified.
         copied_before: Option<Timestamp>,
     },
-    /// Unlink the files of [reaped](crate::Op::Reap) blocks, unless they are pinned or counted again →
-    /// [`ChoreReport::Files`], with the blocks for which that has failed.
+    /// Unlink the files of [reaped](crate::Op::Reap) blocks, unless they are pinned or counted
+    /// again → [`ChoreReport::Files`], with the blocks for which that has failed.
     Unlink(Vec<Hash>),
-    /// Tell whether the last write of a block has made its first file → [`ChoreReport::Files`], with the block if it has.
+    /// Tell whether the last write of a block has made its first file → [`ChoreReport::Files`],
+    /// with the block if it has.
     TakeFresh(Hash),
 }
 
@@ -125,7 +130,8 @@ pub struct MoveReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedFile {
     pub block: Hash,
-    /// A hard disk reads its files fastest in this order. It is from the folder, because a `stat` would cause a seek itself.
+    /// A hard disk reads its files fastest in this order. It is from the folder, because a `stat`
+    /// would cause a seek itself.
     pub position: u64,
     /// Whether a file of the block is quarantined, as damaged or as an orphan.
     pub has_quarantined_file: bool,

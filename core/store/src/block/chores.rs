@@ -12,11 +12,13 @@ use super::{
     files::{BlockStore, DataFsync, OnDamage, ReferenceCheck, to_peer_error},
 };
 
-/// Bounds a list to 6 MiB. A folder has so many files on a node with 33 million blocks. A larger one takes several lists.
+/// Bounds a list to 6 MiB. A folder has so many files on a node with 33 million blocks. A larger
+/// one takes several lists.
 const LISTED_FILES_MAX: usize = if cfg!(test) { 4 } else { 1 << 17 };
 
 impl BlockStore {
-    /// Only [`BlockChore::Orphan`], [`BlockChore::Search`] and [`BlockChore::Unlink`] call `is_referenced`.
+    /// Only [`BlockChore::Orphan`], [`BlockChore::Search`] and [`BlockChore::Unlink`] call
+    /// `is_referenced`.
     pub fn run_chore(
         &self,
         chore: &BlockChore,

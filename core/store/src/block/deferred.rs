@@ -1,8 +1,9 @@
-//! Deferred syncs: the journal has the bytes of a small block, so its file needs no sync until the next checkpoint.
+//! Deferred syncs: the journal has the bytes of a small block, so its file needs no sync until the
+//! next checkpoint.
 //!
-//! The file is written and renamed before its rows are committed, as any other. So reads find it, and a full or dead disk
-//! fails the request. After each crash, it is written again from the journal. A checkpoint that cannot sync it in time stashes it
-//! in the database.
+//! The file is written and renamed before its rows are committed, as any other. So reads find it,
+//! and a full or dead disk fails the request. After each crash, it is written again from the
+//! journal. A checkpoint that cannot sync it in time stashes it in the database.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,8 +19,8 @@ use super::{
     write::{StagedFile, SyncOrder},
 };
 
-/// The largest block whose sync is deferred. A hard disk writes it to the journal in a tenth of the time of a flush, and
-/// the journal has room for sixty.
+/// The largest block whose sync is deferred. A hard disk writes it to the journal in a tenth of the
+/// time of a flush, and the journal has room for sixty.
 pub const DEFERRED_BLOCK_MAX: u32 = 64 << 10;
 
 /// A block whose file is in place, but not durable.
@@ -49,8 +50,9 @@ impl BlockStore {
         self.may_defer.store(is_allowed, Relaxed);
     }
 
-    /// Makes these files and their folders durable, with one sync for each data directory. Returns the blocks for which
-    /// that is not certain: a sync of their directory has failed, now or earlier, or their file is gone.
+    /// Makes these files and their folders durable, with one sync for each data directory. Returns
+    /// the blocks for which that is not certain: a sync of their directory has failed, now or
+    /// earlier, or their file is gone.
     pub(crate) fn sync_deferred(&self, files: &[DeferredFile]) -> BTreeSet<Hash> {
         let disk = &self.dirs.disk;
         let dirs = &self.dirs.dirs;
@@ -67,8 +69,9 @@ impl BlockStore {
         files.iter().filter(|file| !is_durable(file)).map(|file| file.hash).collect()
     }
 
-    /// Writes blocks of the journal durably, also if their files exist: a cache may show bytes that the disk lacks. They were
-    /// acknowledged, so they may use the reserve, and each writable directory is tried.
+    /// Writes blocks of the journal durably, also if their files exist: a cache may show bytes that
+    /// the disk lacks. They were acknowledged, so they may use the reserve, and each writable
+    /// directory is tried.
     ///
     /// # Errors
     /// The last error of a block that no directory has taken.
@@ -97,7 +100,8 @@ impl BlockStore {
         failures.into_values().next().map_or(Ok(()), Err)
     }
 
-    /// Writes a temporary file. On a full disk, overwrites the block's file instead, which usually needs no space.
+    /// Writes a temporary file. On a full disk, overwrites the block's file instead, which usually
+    /// needs no space.
     fn stage_again(
         &self,
         index: usize,

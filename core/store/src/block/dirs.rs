@@ -38,10 +38,12 @@ pub(super) const ORPHAN_SUFFIX: &str = ".orphan";
 /// The number of leaf folders `ab/cd` in a data directory.
 const LEAF_DIR_COUNT: usize = 1 << 16;
 
-/// The number of branch folders `ab`. With ten million blocks, each has 39,000 entries, which file systems index.
+/// The number of branch folders `ab`. With ten million blocks, each has 39,000 entries, which file
+/// systems index.
 const BRANCH_DIR_COUNT: usize = 1 << 8;
 
-/// Blocks spare this fraction of the database's disk. A fifth keeps them from causing the warning at 85 %.
+/// Blocks spare this fraction of the database's disk. A fifth keeps them from causing the warning
+/// at 85 %.
 const DATABASE_ROOM_DIVISOR: u64 = 5;
 
 pub const MARKER_FILE: &str = "mews-marker";
@@ -60,12 +62,14 @@ pub(super) struct BlockDir {
     pub(super) was_unused: bool,
     /// Whether [`Disk::sync_file_system`] works for it.
     is_watched: bool,
-    /// A bit for each leaf and each branch folder whose own name, and those of its parents, are known to be durable.
+    /// A bit for each leaf and each branch folder whose own name, and those of its parents, are
+    /// known to be durable.
     durable_folders: Vec<AtomicU64>,
     pub(super) watch: Arc<DirWatch>,
     pub(super) measured: Mutex<Option<Result<FileSystemInfo, String>>>,
-    /// Held while a group renames and syncs its files. After a stall, two threads may store the same block, and the unsynced
-    /// file of one must not replace the acknowledged file of the other.
+    /// Held while a group renames and syncs its files. After a stall, two threads may store the
+    /// same block, and the unsynced file of one must not replace the acknowledged file of the
+    /// other.
     pub(super) renaming: Mutex<()>,
     /// Held during [`Disk::sync_file_system`], which may outlast its checkpoint.
     pub(super) syncing: Mutex<()>,
@@ -103,8 +107,8 @@ impl BlockDir {
         })
     }
 
-    /// Whether a sync has failed in this process. The kernel may then have dropped writes that its cache still shows, and
-    /// reports success for them from now on.
+    /// Whether a sync has failed in this process. The kernel may then have dropped writes that its
+    /// cache still shows, and reports success for them from now on.
     pub(super) fn has_failed_sync(&self) -> bool {
         self.has_failed_sync.load(Relaxed)
     }
@@ -114,7 +118,8 @@ impl BlockDir {
         self.is_watched && !self.has_failed_sync()
     }
 
-    /// Remembers a failed sync, and returns its error. A file that was removed meanwhile is no failure of the disk.
+    /// Remembers a failed sync, and returns its error. A file that was removed meanwhile is no
+    /// failure of the disk.
     pub(super) fn record_failed_sync(&self, error: DiskError) -> PeerError {
         if matches!(error, DiskError::NoSpace | DiskError::Other(_))
             && !self.has_failed_sync.swap(true, Relaxed)
@@ -191,7 +196,8 @@ impl BlockDir {
     }
 }
 
-/// Every path in these data directories at which the bytes of a block may be, likeliest first. Needs no open directory.
+/// Every path in these data directories at which the bytes of a block may be, likeliest first.
+/// Needs no open directory.
 pub fn list_possible_files(
     dirs: &[String],
     hash: Hash,
@@ -317,7 +323,8 @@ impl BlockDirs {
             if !has_marker && used_before {
                 return Err(BlockStoreError::NoMarker { path, marker });
             }
-            // In a read-only one, write nothing, not even a marker: the file system may be read-only too.
+            // In a read-only one, write nothing, not even a marker: the file system may be
+            // read-only too.
             if !dir.read_only && reason.is_none() {
                 prepare_data_dir(&*disk, &path, has_marker).map_err(failed)?;
             }
@@ -331,7 +338,8 @@ impl BlockDirs {
         Ok(Self { disk, dirs: opened, reserve, database_device: OnceLock::new() })
     }
 
-    /// The last measurement of a directory, if the directory shares its file system with the database.
+    /// The last measurement of a directory, if the directory shares its file system with the
+    /// database.
     pub(super) fn find_database_disk(&self, index: usize) -> Option<FileSystemInfo> {
         let measured = self.dirs[index].measured.lock().unwrap_or_else(PoisonError::into_inner);
         match *measured {
@@ -340,9 +348,10 @@ impl BlockDirs {
         }
     }
 
-    /// The directories in the block's order of preference. Writable ones come first, by weighted rendezvous hashing
-    /// (Thaler and Ravishankar 1998, with the weights of Schindelhauer and Schomaker 2005), so that a new directory
-    /// receives only its fair share. Read-only ones follow.
+    /// The directories in the block's order of preference. Writable ones come first, by weighted
+    /// rendezvous hashing (Thaler and Ravishankar 1998, with the weights of Schindelhauer and
+    /// Schomaker 2005), so that a new directory receives only its fair share. Read-only ones
+    /// follow.
     pub(super) fn rank_dirs(&self, hash: Hash) -> Vec<usize> {
         let block = first_u64(&hash.0[8..]);
         let mut order: Vec<(usize, u64)> = (0..self.dirs.len())
@@ -351,7 +360,8 @@ impl BlockDirs {
         order.sort_by(|(a, log_a), (b, log_b)| {
             let dir_a = &self.dirs[*a];
             let dir_b = &self.dirs[*b];
-            // Score = capacity / log, greatest first. Multiplied out, because integers are the same on every machine.
+            // Score = capacity / log, greatest first. Multiplied out, because integers are the same
+            // on every machine.
             let score_a = u128::from(dir_a.capacity) * u128::from(*log_b);
             let score_b = u128::from(dir_b.capacity) * u128::from(*log_a);
             let by_score = score_b.cmp(&score_a);
@@ -386,8 +396,9 @@ impl BlockDirs {
     }
 }
 
-/// Counts the space that one group of blocks uses. Groups on several threads do not see each other's counts. They
-/// overdraw by threads × one group at most, a few dozen MiB, which the reserve covers.
+/// Counts the space that one group of blocks uses. Groups on several threads do not see each
+/// other's counts. They overdraw by threads × one group at most, a few dozen MiB, which the reserve
+/// covers.
 pub(super) struct SpaceBudget<'a> {
     dirs: &'a BlockDirs,
     /// Bytes and inodes.
@@ -405,8 +416,8 @@ impl SpaceBudget<'_> {
         Self { leaving, ..self }
     }
 
-    /// Takes `len` bytes from the first writable directory in the block's order that has room and is not in `refused`.
-    /// Failing ones come last, after those that are [spared](Self::is_spared).
+    /// Takes `len` bytes from the first writable directory in the block's order that has room and
+    /// is not in `refused`. Failing ones come last, after those that are [spared](Self::is_spared).
     pub(super) fn allocate(&mut self, hash: Hash, len: u64, refused: &[usize]) -> Option<usize> {
         let mut order = self.dirs.rank_dirs(hash);
         order.sort_by_cached_key(|index| {
@@ -424,8 +435,9 @@ impl SpaceBudget<'_> {
         })
     }
 
-    /// Whether a directory should leave its space to the database, because another disk has more. A full database refuses
-    /// all uploads. Judges the state after `len` bytes have moved here, so that a rebalance does not move them back.
+    /// Whether a directory should leave its space to the database, because another disk has more. A
+    /// full database refuses all uploads. Judges the state after `len` bytes have moved here, so
+    /// that a rebalance does not move them back.
     pub(super) fn is_spared(&mut self, index: usize, len: u64) -> bool {
         let dirs = self.dirs;
         let Some(info) = dirs.find_database_disk(index) else { return false };
@@ -507,11 +519,13 @@ fn mix_bits(number: u64) -> u64 {
     number ^ number >> 31
 }
 
-/// −log₂(x / 2⁶⁴) in units of 2⁻³², at least 1. Fixed point: floats may differ in the last bit between machines.
+/// −log₂(x / 2⁶⁴) in units of 2⁻³², at least 1. Fixed point: floats may differ in the last bit
+/// between machines.
 fn minus_log2(x: u64) -> u64 {
     let x = x.max(1);
     let zeros = x.leading_zeros();
-    // 1 ≤ m < 2, as a fixed-point number of 63 fractional bits. Squaring doubles the logarithm, bit by bit.
+    // 1 ≤ m < 2, as a fixed-point number of 63 fractional bits. Squaring doubles the logarithm, bit
+    // by bit.
     let mut m = x << zeros;
     let mut fraction = 0;
     for _ in 0..32 {

@@ -11,7 +11,8 @@ use super::{BlockEncoding, LoadForm, Payload, pieces::PieceHashes};
 
 pub use mews_base::size::BLOCK_MAX;
 
-/// Bytes to compress as a test. Media and archives fail it, and the rest of the block is then not tried.
+/// Bytes to compress as a test. Media and archives fail it, and the rest of the block is then not
+/// tried.
 const COMPRESSION_SAMPLE_BYTES: usize = 64 << 10;
 
 /// Percentage that compression must save to be worth a decompression at every read.
@@ -31,8 +32,9 @@ pub enum DecodeBlockError {
     Mismatch { found: Hash },
 }
 
-/// Hashes `plain`, and compresses it if `level` is set and it gets smaller by more than 3 %. CPU-bound: a few
-/// milliseconds for a block of 1 MiB. Holds at most one more buffer of the block's size while it works.
+/// Hashes `plain`, and compresses it if `level` is set and it gets smaller by more than 3 %.
+/// CPU-bound: a few milliseconds for a block of 1 MiB. Holds at most one more buffer of the block's
+/// size while it works.
 pub fn encode_block(plain: Bytes, level: Option<i32>) -> Payload {
     let len = u32::try_from(plain.len()).expect("blocks are cut far below 4 GiB");
     assert!(len <= BLOCK_MAX, "a block of {len} bytes: the configuration allows up to {BLOCK_MAX}");
@@ -43,8 +45,8 @@ pub fn encode_block(plain: Bytes, level: Option<i32>) -> Payload {
     }
 }
 
-/// Verifies a block from a disk or a peer, and decompresses it if necessary. `max` bounds the plain bytes, and with
-/// them the memory allocated. The result is in [`BlockEncoding::Plain`].
+/// Verifies a block from a disk or a peer, and decompresses it if necessary. `max` bounds the plain
+/// bytes, and with them the memory allocated. The result is in [`BlockEncoding::Plain`].
 pub fn decode_block(
     hash: Hash,
     form: BlockEncoding,
@@ -91,7 +93,8 @@ fn decode_and_hash(
     Ok(Payload { hash, len, form: BlockEncoding::Plain, bytes: plain })
 }
 
-/// Verifies a block and keeps its bytes as they are, for a disk or a peer. `max` bounds the plain bytes.
+/// Verifies a block and keeps its bytes as they are, for a disk or a peer. `max` bounds the plain
+/// bytes.
 pub fn verify_block(
     hash: Hash,
     form: BlockEncoding,
@@ -122,8 +125,9 @@ fn compress_block(plain: &[u8], level: i32) -> Option<Vec<u8>> {
     compress_if_smaller(plain, level)
 }
 
-/// The zstd frame, if it is small enough. The buffer has only the size that counts as a gain, so the encoder fails if
-/// the frame is larger. After its other errors the block is stored uncompressed too.
+/// The zstd frame, if it is small enough. The buffer has only the size that counts as a gain, so
+/// the encoder fails if the frame is larger. After its other errors the block is stored
+/// uncompressed too.
 fn compress_if_smaller(plain: &[u8], level: i32) -> Option<Vec<u8>> {
     let mut frame = Vec::with_capacity(plain.len() - plain.len() * GAIN_MIN_PERCENT / 100);
     Compressor::new(level).and_then(|mut zstd| zstd.compress_to_buffer(plain, &mut frame)).ok()?;
@@ -238,7 +242,8 @@ mod tests {
             let mut bytes = stored.to_vec();
             let at = at.index(bytes.len());
             if cut { bytes.truncate(at) } else { bytes[at] ^= flip }
-            // A flipped bit in a part of the frame that zstd ignores may still give the right bytes.
+            // A flipped bit in a part of the frame that zstd ignores may still give the right
+            // bytes.
             if let Ok(decoded) = decode_block(payload.hash(), form, bytes.into(), BLOCK_MAX) {
                 prop_assert_eq!(decoded.plain_bytes().unwrap(), plain);
             }

@@ -1,12 +1,14 @@
-//! The block store of one node: files named by the hash of their contents, over an injected [`Disk`].
+//! The block store of one node: files named by the hash of their contents, over an injected
+//! [`Disk`].
 //!
 //! Its guarantees, whatever the moment of a crash or a power failure:
 //! - a block that [`BlockStore::store`] has accepted exists afterwards (unless `data_fsync = off`);
-//! - a file under a block's name that does not hold that block is never returned: every read is verified;
+//! - a file under a block's name that does not hold that block is never returned: every read is
+//!   verified;
 //! - a block that is pinned, or that a row counts, is never unlinked.
 //!
-//! After a crash, some files may be orphans: no row counts them. See `orphans`. `write` stores blocks, and `deferred` syncs
-//! those that the journal keeps until then.
+//! After a crash, some files may be orphans: no row counts them. See `orphans`. `write` stores
+//! blocks, and `deferred` syncs those that the journal keeps until then.
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +40,8 @@ pub use super::pins::BlockPin;
 pub struct DataDir {
     /// Relative to the disk's root, or absolute. Without a slash at its end.
     pub path: String,
-    /// Its share of the blocks, relative to the other directories' capacities. In bytes, by convention.
+    /// Its share of the blocks, relative to the other directories' capacities. In bytes, by
+    /// convention.
     pub capacity: u64,
     /// Blocks in it are read and reaped, but new ones are stored elsewhere.
     pub read_only: bool,
@@ -47,8 +50,8 @@ pub struct DataDir {
 /// When blocks become durable: `data_fsync` in the configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DataFsync {
-    /// Blocks that arrive together share their syncs, and small ones use the journal's. An acknowledged block survives
-    /// power loss.
+    /// Blocks that arrive together share their syncs, and small ones use the journal's. An
+    /// acknowledged block survives power loss.
     #[default]
     Batch,
     /// Each block has a sync of its own. An acknowledged block survives power loss.
@@ -60,11 +63,12 @@ pub enum DataFsync {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BlockStoreOptions {
     pub fsync: DataFsync,
-    /// Bytes that stay free on each file system, so that deletes still work when it is full. By default as much as
-    /// [`Space::reserved_bytes`](super::disk::Space::reserved_bytes) says.
+    /// Bytes that stay free on each file system, so that deletes still work when it is full. By
+    /// default as much as [`Space::reserved_bytes`](super::disk::Space::reserved_bytes) says.
     pub reserve: Option<u64>,
-    /// Whether the database counts blocks ([`has_block_counts`](crate::read::has_block_counts)). Then a data directory without
-    /// its marker file is an unmounted disk, and the store does not open.
+    /// Whether the database counts blocks ([`has_block_counts`](crate::read::has_block_counts)).
+    /// Then a data directory without its marker file is an unmounted disk, and the store does not
+    /// open.
     pub used_before: bool,
     /// The bytes of a whole block. A directory without room for one is full.
     pub block_size: u32,
@@ -93,8 +97,9 @@ pub enum BlockStoreError {
     Disk { path: String, error: DiskError },
 }
 
-/// Whether a row counts this block now, not in an older snapshot: [`Table::BlockCount`](crate::Table::BlockCount) has a
-/// row for it. Called while the block cannot be pinned.
+/// Whether a row counts this block now, not in an older snapshot:
+/// [`Table::BlockCount`](crate::Table::BlockCount) has a row for it. Called while the block cannot
+/// be pinned.
 pub type ReferenceCheck<'a> = &'a dyn Fn(Hash) -> Result<bool, StoreError>;
 
 /// The block store. All methods block on the disk. Many threads may call them.
@@ -133,8 +138,8 @@ pub(super) enum OnDamage {
 }
 
 impl BlockStore {
-    /// Opens the data directories: checks their markers, writes them on the first start, and wipes temporary files. The
-    /// time does not depend on the number of blocks.
+    /// Opens the data directories: checks their markers, writes them on the first start, and wipes
+    /// temporary files. The time does not depend on the number of blocks.
     pub fn open(
         disk: Arc<dyn Disk>,
         dirs: Vec<DataDir>,
@@ -143,7 +148,8 @@ impl BlockStore {
         Self::open_without(disk, dirs, options, &BTreeMap::new())
     }
 
-    /// Like [`BlockStore::open`], but never touches the paths in `left_out`. They are missing, for the given reasons.
+    /// Like [`BlockStore::open`], but never touches the paths in `left_out`. They are missing, for
+    /// the given reasons.
     pub fn open_without(
         disk: Arc<dyn Disk>,
         dirs: Vec<DataDir>,
@@ -174,13 +180,15 @@ impl BlockStore {
         &self.metrics
     }
 
-    /// Keeps the block's files from being unlinked for as long as the pin lives. `PeerEffect::StoreBlock` holds one from
-    /// before [`BlockStore::store`] until the rows that refer to the block are committed.
+    /// Keeps the block's files from being unlinked for as long as the pin lives.
+    /// `PeerEffect::StoreBlock` holds one from before [`BlockStore::store`] until the rows that
+    /// refer to the block are committed.
     pub fn pin(&self, hash: Hash) -> BlockPin {
         self.pins.pin(hash)
     }
 
-    /// Like [`BlockStore::pin`], but never waits for a disk. `None` while the block's files are being unlinked or set aside.
+    /// Like [`BlockStore::pin`], but never waits for a disk. `None` while the block's files are
+    /// being unlinked or set aside.
     ///
     /// # Errors
     /// That may never end, because a directory is stalled.
@@ -193,13 +201,15 @@ impl BlockStore {
         }
     }
 
-    /// An unlink that has begun has not seen later references, so nobody may rely on the file until it is over.
+    /// An unlink that has begun has not seen later references, so nobody may rely on the file until
+    /// it is over.
     pub(super) fn wait_for_unlink(&self, hash: Hash) -> Result<(), PeerError> {
         drop(self.try_pin(hash)?.unwrap_or_else(|| self.pin(hash)));
         Ok(())
     }
 
-    /// Names the device of the metadata database, so that blocks leave room there. An open database never moves.
+    /// Names the device of the metadata database, so that blocks leave room there. An open database
+    /// never moves.
     pub fn set_database_device(&self, device: u64) {
         self.dirs.database_device.get_or_init(|| device);
     }
@@ -208,16 +218,19 @@ impl BlockStore {
         self.dirs.dirs.len()
     }
 
-    /// The index of the data directory that a block belongs to. If that one is full or fails, another one takes it.
+    /// The index of the data directory that a block belongs to. If that one is full or fails,
+    /// another one takes it.
     pub fn preferred_dir(&self, hash: Hash) -> usize {
         self.dirs.rank_dirs(hash)[0]
     }
 
     /// Reads a block and verifies it. The result is in [`BlockEncoding::Plain`].
     ///
-    /// Errors: [`PeerError::Missing`]; [`PeerError::Corrupt`] if every file of it is damaged; [`PeerError::Disk`].
+    /// Errors: [`PeerError::Missing`]; [`PeerError::Corrupt`] if every file of it is damaged;
+    /// [`PeerError::Disk`].
     ///
-    /// Damaged files stay. A reader may be cancelled before it queues the repair, and nobody would know of the gap.
+    /// Damaged files stay. A reader may be cancelled before it queues the repair, and nobody would
+    /// know of the gap.
     pub fn load(&self, hash: Hash) -> Result<Payload, PeerError> {
         self.load_as(hash, LoadForm::Plain)
     }
@@ -238,7 +251,8 @@ impl BlockStore {
             Err(PeerError::Missing | PeerError::Corrupt) if self.restore_orphan(hash)? => {
                 self.try_load(hash, decode, on_damage)
             }
-            // A pass may miss a block that is being moved: not yet in the first directory, no longer in the second.
+            // A pass may miss a block that is being moved: not yet in the first directory, no
+            // longer in the second.
             Err(PeerError::Missing) if self.dirs.dirs.len() > 1 => {
                 self.try_load(hash, decode, on_damage)
             }
@@ -282,7 +296,8 @@ impl BlockStore {
         Err(error)
     }
 
-    /// Which of these blocks have a file, unverified. Fails if one may be in a directory that does not work.
+    /// Which of these blocks have a file, unverified. Fails if one may be in a directory that does
+    /// not work.
     pub fn has_files(&self, blocks: &[Hash]) -> Result<Vec<bool>, PeerError> {
         blocks.iter().map(|hash| Ok(self.find_file_date(*hash)?.is_some())).collect()
     }
@@ -309,8 +324,9 @@ impl BlockStore {
         failure.map_or(Ok(None), Err)
     }
 
-    /// Which of these blocks have a file that other nodes may rely on. A power failure can leave a torn file of a write that
-    /// was never acknowledged. So a file is verified and synced, unless the node [has accepted](crate::read::has_accepted_block) it.
+    /// Which of these blocks have a file that other nodes may rely on. A power failure can leave a
+    /// torn file of a write that was never acknowledged. So a file is verified and synced, unless
+    /// the node [has accepted](crate::read::has_accepted_block) it.
     pub fn holds_blocks(
         &self,
         blocks: &[Hash],
@@ -325,9 +341,9 @@ impl BlockStore {
         Ok(held)
     }
 
-    /// Unlinks blocks that a commit has [reaped](crate::Applied::reaped), after that commit. Pinned blocks stay, as do
-    /// those that are counted again. Returns the number of blocks unlinked, or the first error; an error does not stop
-    /// the others.
+    /// Unlinks blocks that a commit has [reaped](crate::Applied::reaped), after that commit. Pinned
+    /// blocks stay, as do those that are counted again. Returns the number of blocks unlinked, or
+    /// the first error; an error does not stop the others.
     pub fn unlink_reaped(
         &self,
         hashes: &[Hash],
@@ -350,7 +366,8 @@ impl BlockStore {
         first_error.map_or(Ok(unlinked), Err)
     }
 
-    /// Unlinks every file of a block, those that were set aside included. Returns whether there was any.
+    /// Unlinks every file of a block, those that were set aside included. Returns whether there was
+    /// any.
     pub(super) fn unlink_all(&self, hash: Hash) -> Result<bool, PeerError> {
         let mut any = false;
         let mut failure = None;
@@ -418,8 +435,9 @@ impl BlockStore {
         })
     }
 
-    /// Renames a damaged file. If a writer has just replaced it, returns the sound block instead. The file stays if a
-    /// writer is about to replace it, or if it cannot be renamed; then the next read finds it damaged again.
+    /// Renames a damaged file. If a writer has just replaced it, returns the sound block instead.
+    /// The file stays if a writer is about to replace it, or if it cannot be renamed; then the next
+    /// read finds it damaged again.
     fn quarantine_damaged<T>(
         &self,
         hash: Hash,

@@ -1,6 +1,8 @@
-//! Remembers which blocks had no file before their last write, so that a refused write can free its file.
+//! Remembers which blocks had no file before their last write, so that a refused write can free its
+//! file.
 //!
-//! An older file without a count may be the last copy of a block that a lost database refers to, and must stay.
+//! An older file without a count may be the last copy of a block that a lost database refers to,
+//! and must stay.
 
 use std::{
     collections::VecDeque,
@@ -15,7 +17,8 @@ use super::{
     files::BlockStore,
 };
 
-/// More than the writes that wait for their commits at one time. The file of a forgotten block is left to the job `orphans`.
+/// More than the writes that wait for their commits at one time. The file of a forgotten block is
+/// left to the job `orphans`.
 const FRESH_BLOCKS_MAX: usize = 4096;
 
 #[derive(Default)]
@@ -40,7 +43,8 @@ impl FreshBlocks {
 }
 
 impl BlockStore {
-    /// Call this before the block gets its file. `is_found` says whether a sound file is known to exist.
+    /// Call this before the block gets its file. `is_found` says whether a sound file is known to
+    /// exist.
     pub(super) fn record_write(&self, block: Hash, is_found: bool) {
         let is_absent = |(_, _, file): (_, _, String)| self.dirs.disk.stat(&file) == Ok(None);
         if !is_found && self.dirs.candidate_paths(block).into_iter().all(is_absent) {
@@ -50,7 +54,8 @@ impl BlockStore {
         }
     }
 
-    /// Whether the last write of this block has made its first file, with none in quarantine either. True only once per write.
+    /// Whether the last write of this block has made its first file, with none in quarantine
+    /// either. True only once per write.
     pub(super) fn take_fresh_block(&self, block: Hash) -> Result<bool, PeerError> {
         if !self.fresh_blocks.remove(block) {
             return Ok(false);

@@ -1,4 +1,5 @@
-//! Remembers the hashes of the pieces of recently read blocks. A block's hash determines them, so they are never stale.
+//! Remembers the hashes of the pieces of recently read blocks. A block's hash determines them, so
+//! they are never stale.
 
 use std::{
     collections::BTreeMap,

@@ -9,8 +9,9 @@ use mews_base::seed::Seed;
 
 use super::disk::{DirEntry, Disk, DiskError, Space};
 
-/// A [`Disk`] for tests and for the simulator. It keeps two states: the visible one and the durable one.
-/// [`MemDisk::crash`] loses or tears changes that are not durable. The root is the empty path or `/`.
+/// A [`Disk`] for tests and for the simulator. It keeps two states: the visible one and the durable
+/// one. [`MemDisk::crash`] loses or tears changes that are not durable. The root is the empty path
+/// or `/`.
 #[derive(Default)]
 pub struct MemDisk(Mutex<MemDiskState>);
 
@@ -41,7 +42,8 @@ struct Inode {
     bytes: Vec<u8>,
     durable: Option<Vec<u8>>,
     modified: u64,
-    /// A failed sync has dropped the write of `bytes`. Later syncs succeed without writing them, as on Linux.
+    /// A failed sync has dropped the write of `bytes`. Later syncs succeed without writing them, as
+    /// on Linux.
     is_write_lost: bool,
 }
 
@@ -95,7 +97,8 @@ impl MemDisk {
         self.lock().direct_writes
     }
 
-    /// Makes the operation fail that starts when [`MemDisk::steps`] is at `step`, and all later ones too if `is_permanent`.
+    /// Makes the operation fail that starts when [`MemDisk::steps`] is at `step`, and all later
+    /// ones too if `is_permanent`.
     pub fn fail_at_step(&self, step: u64, is_permanent: bool) {
         self.lock().failure = Some(InjectedFailure { step, is_permanent });
     }
@@ -109,8 +112,8 @@ impl MemDisk {
         })
     }
 
-    /// A power failure. For each change that was not made durable, `seed` decides whether and how far it got to the
-    /// disk. Ends an injected failure.
+    /// A power failure. For each change that was not made durable, `seed` decides whether and how
+    /// far it got to the disk. Ends an injected failure.
     pub fn crash(&self, seed: &mut Seed) {
         self.lock().crash(seed);
     }
@@ -120,7 +123,8 @@ impl MemDisk {
         self.lock().failure = None;
     }
 
-    /// Changes a file's bytes, the durable ones too, like bit rot. Panics if the file does not exist.
+    /// Changes a file's bytes, the durable ones too, like bit rot. Panics if the file does not
+    /// exist.
     pub fn damage_file(&self, path: &str, damage: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.lock();
         let Some(NameEntry::File(inode)) = state.names.get(path).copied() else {
@@ -150,7 +154,8 @@ impl MemDisk {
         Self(Mutex::new(state))
     }
 
-    /// Replaces a directory by a durable copy, as `rsync -a` makes it. The copy has only the files whose path `is_copied`.
+    /// Replaces a directory by a durable copy, as `rsync -a` makes it. The copy has only the files
+    /// whose path `is_copied`.
     pub fn replace_with_copy(&self, dir: &str, mut is_copied: impl FnMut(&str) -> bool) {
         let mut state = self.lock();
         let prefix = format!("{dir}/");
@@ -226,7 +231,8 @@ impl MemDiskState {
         files.map(|inode| inode.bytes.len() as u64).sum()
     }
 
-    /// Frees inodes that have neither a visible nor a durable name. Runs only once there may be many.
+    /// Frees inodes that have neither a visible nor a durable name. Runs only once there may be
+    /// many.
     fn drop_unlinked_inodes(&mut self) {
         if self.inodes.len() < 2 * (self.names.len() + self.durable_names.len()) + 16 {
             return;
@@ -289,8 +295,8 @@ fn has_ancestors(names: &Names, path: &str) -> bool {
     ancestor_dirs(path).all(|parent| names.get(parent) == Some(&NameEntry::Dir))
 }
 
-/// The remains of a file whose bytes were not synced: the old ones, a prefix of the new ones, that prefix with zeros to
-/// the full length, or all new ones.
+/// The remains of a file whose bytes were not synced: the old ones, a prefix of the new ones, that
+/// prefix with zeros to the full length, or all new ones.
 fn torn_contents(inode: &Inode, seed: &mut Seed) -> Vec<u8> {
     let len = inode.bytes.len();
     let cut = usize::try_from(seed.below(len as u64 + 1)).expect("at most a file's length");

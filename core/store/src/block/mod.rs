@@ -1,5 +1,5 @@
-//! Blocks: addressed by their BLAKE3 hash, compressed where that makes them smaller, verified end to end, counted by
-//! live references, deleted after a delay, scrubbed.
+//! Blocks: addressed by their BLAKE3 hash, compressed where that makes them smaller, verified end
+//! to end, counted by live references, deleted after a delay, scrubbed.
 
 pub mod checks;
 pub mod chore;
@@ -75,7 +75,8 @@ impl Payload {
         self.len == 0
     }
 
-    /// The plain bytes, without a copy. `None` if they are compressed: use [`encoding::decode_block`].
+    /// The plain bytes, without a copy. `None` if they are compressed: use
+    /// [`encoding::decode_block`].
     pub fn plain_bytes(&self) -> Option<Bytes> {
         match self.form {
             BlockEncoding::Plain => Some(self.bytes.clone()),
@@ -83,8 +84,8 @@ impl Payload {
         }
     }
 
-    /// The same block, its bytes wrapped by `wrap`, which must not change them. With it a shell reserves memory for as
-    /// long as the block lives.
+    /// The same block, its bytes wrapped by `wrap`, which must not change them. With it a shell
+    /// reserves memory for as long as the block lives.
     #[must_use]
     pub fn wrap_bytes(self, wrap: impl FnOnce(Bytes) -> Bytes) -> Self {
         Self { bytes: wrap(self.bytes), ..self }

@@ -1,7 +1,9 @@
-//! Orphaned block files: no row counts their block. They are quarantined until the operator frees them.
+//! Orphaned block files: no row counts their block. They are quarantined until the operator frees
+//! them.
 //!
-//! The database may be the wrong one, and the next start may bring back the right one. So a quarantined file is
-//! restored as soon as its block is needed, and each step checks again that no row counts it.
+//! The database may be the wrong one, and the next start may bring back the right one. So a
+//! quarantined file is restored as soon as its block is needed, and each step checks again that no
+//! row counts it.
 
 use std::time::Duration;
 
@@ -14,16 +16,16 @@ use super::{
     files::{BlockStore, ReferenceCheck, to_peer_error},
 };
 
-/// Younger files are no orphans. Pins should protect files that this process is writing. This limit covers cases in
-/// which they do not. It is longer than any write takes from its file to its row.
+/// Younger files are no orphans. Pins should protect files that this process is writing. This limit
+/// covers cases in which they do not. It is longer than any write takes from its file to its row.
 const ORPHAN_AGE_MIN: Duration = Duration::from_hours(1);
 
 /// A file dated further into the future than this was written under a wrong clock.
 const FUTURE_MTIME_MAX: Duration = Duration::from_hours(24);
 
 impl BlockStore {
-    /// Finds out whether a block's files are orphans. With `act`, also quarantines them, or unlinks them after
-    /// `retention` in quarantine.
+    /// Finds out whether a block's files are orphans. With `act`, also quarantines them, or unlinks
+    /// them after `retention` in quarantine.
     pub(super) fn handle_orphan(
         &self,
         hash: Hash,
@@ -32,8 +34,8 @@ impl BlockStore {
         act: bool,
         is_referenced: ReferenceCheck,
     ) -> Result<OrphanState, PeerError> {
-        // Runs while the block cannot be pinned. Later pins see the result. Earlier pins that have ended have committed a
-        // row, which `is_referenced` finds.
+        // Runs while the block cannot be pinned. Later pins see the result. Earlier pins that have
+        // ended have committed a row, which `is_referenced` finds.
         let if_unused = |then: &dyn Fn() -> Result<OrphanState, PeerError>| {
             let done = self.pins.unless_pinned(hash, 0, || {
                 if is_referenced(hash)? { Ok(OrphanState::No) } else { then() }
@@ -110,7 +112,8 @@ impl BlockStore {
         places.flat_map(|(_, _, file)| [format!("{file}{CORRUPTED_SUFFIX}"), file])
     }
 
-    /// Sets the modification time of the block's files to now. Their time as orphans counts from it.
+    /// Sets the modification time of the block's files to now. Their time as orphans counts from
+    /// it.
     fn touch_orphan(&self, hash: Hash) -> Result<(), PeerError> {
         for file in
             self.block_file_paths(hash).flat_map(|file| [format!("{file}{ORPHAN_SUFFIX}"), file])
@@ -128,8 +131,8 @@ impl BlockStore {
             .try_for_each(|file| self.rename_if_exists(&file, &format!("{file}{ORPHAN_SUFFIX}")))
     }
 
-    /// Restores the names of a block's files that were set aside as orphans, unless the block is being written. Returns
-    /// whether there were any.
+    /// Restores the names of a block's files that were set aside as orphans, unless the block is
+    /// being written. Returns whether there were any.
     pub(super) fn restore_orphan(&self, hash: Hash) -> Result<bool, PeerError> {
         let orphaned_at = |file: &String| self.modified_time(&format!("{file}{ORPHAN_SUFFIX}"));
         let mut found = Vec::new();

@@ -1,4 +1,5 @@
-//! Reads for clients. The first read of a block takes its whole file; later ones take only the pieces that they need.
+//! Reads for clients. The first read of a block takes its whole file; later ones take only the
+//! pieces that they need.
 
 use bytes::Bytes;
 use mews_base::{error::PeerError, id::Hash};
@@ -39,8 +40,9 @@ impl BlockStore {
         self.load_with(hash, &decode, OnDamage::Keep)
     }
 
-    /// Reads pieces, and verifies them. If that needs the whole file, a reader gets the whole block. With
-    /// [`LoadForm::Stored`], the result is the smaller of the pieces and the stored block.
+    /// Reads pieces, and verifies them. If that needs the whole file, a reader gets the whole
+    /// block. With [`LoadForm::Stored`], the result is the smaller of the pieces and the stored
+    /// block.
     ///
     /// # Errors
     /// As [`BlockStore::load`]'s. Damage outside the pieces may go unnoticed.
@@ -56,7 +58,8 @@ impl BlockStore {
         self.load_with(range.block(), &decode, OnDamage::Keep)
     }
 
-    /// `None` after any failure. The read of the whole file then tells a damaged block from a missing one or a bad disk.
+    /// `None` after any failure. The read of the whole file then tells a damaged block from a
+    /// missing one or a bad disk.
     fn try_read_pieces(&self, range: PieceRange) -> Option<Pieces> {
         let hashes = self.hash_cache.find_hashes(range.block())?;
         let paths = self.dirs.candidate_paths(range.block()).into_iter();
@@ -89,7 +92,8 @@ impl BlockStore {
         if is_sent_whole {
             return Ok(LoadedRange::Block(block));
         }
-        // A range with the wrong length of the block has no proof. The reader finds its mistake in the whole block.
+        // A range with the wrong length of the block has no proof. The reader finds its mistake in
+        // the whole block.
         let pieces = hashes.copy_pieces(range, &block.bytes);
         Ok(pieces.map_or(LoadedRange::Block(block), LoadedRange::Pieces))
     }

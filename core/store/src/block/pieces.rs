@@ -1,7 +1,8 @@
 //! Verifies parts of a block against the block's hash.
 //!
-//! BLAKE3 is a Merkle tree, and each *piece* of a block is one of its subtrees. The *proof* of a range of pieces lists the hashes
-//! of the largest subtrees outside the range, from left to right. Together with the pieces, they give the block's hash.
+//! BLAKE3 is a Merkle tree, and each *piece* of a block is one of its subtrees. The *proof* of a
+//! range of pieces lists the hashes of the largest subtrees outside the range, from left to right.
+//! Together with the pieces, they give the block's hash.
 
 use std::{ops::Range, sync::Arc};
 
@@ -14,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Payload;
 
-/// The smallest size that fills the widest SIMD registers while it is hashed. Another size needs a new level.
+/// The smallest size that fills the widest SIMD registers while it is hashed. Another size needs a
+/// new level.
 pub const PIECE_LEN: u32 = 16 << 10;
 
 /// Consecutive pieces of a block: at least one, and not all.
@@ -86,7 +88,8 @@ impl LoadTarget {
     }
 }
 
-/// Verified pieces. Unlike a [`Payload`], they cannot be stored, and do not prove that a node has their block.
+/// Verified pieces. Unlike a [`Payload`], they cannot be stored, and do not prove that a node has
+/// their block.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pieces {
     range: PieceRange,
@@ -142,7 +145,8 @@ pub enum LoadedRange {
 }
 
 impl LoadedRange {
-    /// The offset of the plain bytes in a block of this length, and the bytes. `None` for a compressed block, or another length.
+    /// The offset of the plain bytes in a block of this length, and the bytes. `None` for a
+    /// compressed block, or another length.
     pub fn locate_plain_bytes(&self, block_len: u32) -> Option<(u32, Bytes)> {
         match self {
             Self::Block(block) if block.len() == block_len => Some((0, block.plain_bytes()?)),
@@ -185,7 +189,8 @@ impl PieceHashes {
         merge_root(&self.hash_subtree(left), &self.hash_subtree(right))
     }
 
-    /// `None` unless `bytes` are the range's pieces. The check ends at the block's hash, so wrong hashes cannot pass wrong bytes.
+    /// `None` unless `bytes` are the range's pieces. The check ends at the block's hash, so wrong
+    /// hashes cannot pass wrong bytes.
     pub fn prove_pieces(&self, range: PieceRange, bytes: Bytes) -> Option<Pieces> {
         if range.block_len as usize != self.block_len {
             return None;
@@ -233,13 +238,15 @@ fn hash_pieces(first: u32, bytes: &[u8]) -> impl Iterator<Item = ChainingValue> 
     })
 }
 
-/// Splits two or more pieces as BLAKE3 does: the left side gets the largest power of two that leaves a rest.
+/// Splits two or more pieces as BLAKE3 does: the left side gets the largest power of two that
+/// leaves a rest.
 fn split_subtree(subtree: Range<u32>) -> (Range<u32>, Range<u32>) {
     let middle = subtree.start + (subtree.end - subtree.start).next_power_of_two() / 2;
     (subtree.start..middle, middle..subtree.end)
 }
 
-/// The hash of a subtree, from the hashes of the pieces `inside` the range and of the subtrees `outside` it.
+/// The hash of a subtree, from the hashes of the pieces `inside` the range and of the subtrees
+/// `outside` it.
 fn rebuild_subtree(
     range: &PieceRange,
     subtree: Range<u32>,

@@ -47,7 +47,8 @@ impl PinCounts {
         }
     }
 
-    /// Runs `f` if the block has at most `own_pins` pins, and no other such call. It cannot be pinned before `f` is done.
+    /// Runs `f` if the block has at most `own_pins` pins, and no other such call. It cannot be
+    /// pinned before `f` is done.
     pub(super) fn unless_pinned<R>(
         &self,
         hash: Hash,

@@ -1,4 +1,5 @@
-//! Evidence that the data directories have the files which the database counts. `job::block::presence` decides on it.
+//! Evidence that the data directories have the files which the database counts.
+//! `job::block::presence` decides on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +16,12 @@ use crate::table::names::{MetaKey, MetaPrefix};
 /// The key of the [`CheckRow`] in [`Table::Meta`](crate::Table::Meta).
 pub const CHECK_KEY: &[u8] = MetaKey::BlockCheck.bytes();
 
-/// The key prefix in [`Table::Meta`](crate::Table::Meta) of the block that each folder has received last. The value is
-/// its hash.
+/// The key prefix in [`Table::Meta`](crate::Table::Meta) of the block that each folder has received
+/// last. The value is its hash.
 pub const NEWEST_PREFIX: &[u8] = MetaPrefix::NewestBlock.bytes();
 
-/// Files that a search reads. A copy that ends early truncates the files that it was writing, which have the latest dates.
+/// Files that a search reads. A copy that ends early truncates the files that it was writing, which
+/// have the latest dates.
 const LAST_WRITTEN_FILES: usize = 4;
 
 pub fn newest_key(block: Hash) -> Vec<u8> {
@@ -29,8 +31,8 @@ pub fn newest_key(block: Hash) -> Vec<u8> {
 /// Tells the data directories from their copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirIdentities {
-    /// The [change stamp](super::disk::DirEntry::change_stamp) of each directory's marker file, by the directory's path.
-    /// A missing directory has no entry.
+    /// The [change stamp](super::disk::DirEntry::change_stamp) of each directory's marker file, by
+    /// the directory's path. A missing directory has no entry.
     #[serde(rename = "m")]
     pub markers: BTreeMap<String, u64>,
     /// The sum of [`DiskStatus::returns`](super::status::DiskStatus::returns).
@@ -159,8 +161,8 @@ impl BlockStore {
         Ok(missing)
     }
 
-    /// Like [`Self::find_file_date`], but leaves an unreferenced file in quarantine. Otherwise each start of the node would
-    /// begin the quarantine of its newest files anew.
+    /// Like [`Self::find_file_date`], but leaves an unreferenced file in quarantine. Otherwise each
+    /// start of the node would begin the quarantine of its newest files anew.
     fn search_file(
         &self,
         block: Hash,

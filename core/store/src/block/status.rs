@@ -11,8 +11,9 @@ mews_base::named_enum! {
     pub enum DiskState {
         #[serde(rename = "o")]
         Ok = "ok",
-        /// A data disk has no room for a whole block above its reserve. The metadata disk has only its reserve left.
-        /// Either is also full if trials [confirm a refused write](super::refusal).
+        /// A data disk has no room for a whole block above its reserve. The metadata disk has only
+        /// its reserve left. Either is also full if trials [confirm a refused
+        /// write](super::refusal).
         #[serde(rename = "u")]
         Full = "full",
         /// It rejects writes for another reason, such as an IO error or a read-only mount.
@@ -95,7 +96,8 @@ pub struct DiskStatus {
     pub is_read_only: bool,
     #[serde(rename = "s")]
     pub state: DiskState,
-    /// The cause of a state that is failing, hung or missing, or else the last error. A phrase without a full stop.
+    /// The cause of a state that is failing, hung or missing, or else the last error. A phrase
+    /// without a full stop.
     #[serde(rename = "w")]
     pub seen: Option<String>,
     /// The host counts from the start of the process. A status has the [`ErrorRecord`] instead.
@@ -109,7 +111,8 @@ pub struct DiskStatus {
     pub total: u64,
     #[serde(rename = "a")]
     pub available: u64,
-    /// How often this process has found the directory back after an absence, or replaced by a copy. Only its own node knows.
+    /// How often this process has found the directory back after an absence, or replaced by a copy.
+    /// Only its own node knows.
     #[serde(skip)]
     pub returns: u64,
     /// How many trials have [confirmed](super::refusal::RefusalWatch::count_confirmations) that it

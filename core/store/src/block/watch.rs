@@ -1,7 +1,9 @@
-//! Watches the calls to each data directory, and keeps new ones away from a directory that hangs or is gone.
+//! Watches the calls to each data directory, and keeps new ones away from a directory that hangs or
+//! is gone.
 //!
-//! A call that hangs cannot be cancelled. But while it lasts, later calls are [skipped](DiskError::Skipped), so a directory
-//! takes only the threads that were at work when it stopped. Nothing here touches an idle disk.
+//! A call that hangs cannot be cancelled. But while it lasts, later calls are
+//! [skipped](DiskError::Skipped), so a directory takes only the threads that were at work when it
+//! stopped. Nothing here touches an idle disk.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +21,8 @@ use super::{
     status::{DiskErrors, SyncCounts},
 };
 
-/// Seconds after which a call is slow, and other directories take over. That is no fault: the disk may be spinning up.
+/// Seconds after which a call is slow, and other directories take over. That is no fault: the disk
+/// may be spinning up.
 const SLOW_SECONDS: u64 = 2;
 
 /// Seconds after which a call hangs: twice the longest spin-up.
@@ -45,9 +48,11 @@ pub(super) struct Observations {
     calls: BTreeMap<(u64, Access), usize>,
     is_marker_due: bool,
     lacks_marker: bool,
-    /// It has a marker again, but not the folders, the lock and the owner file that only a start creates.
+    /// It has a marker again, but not the folders, the lock and the owner file that only a start
+    /// creates.
     pub(super) is_new: bool,
-    /// The [change stamp](DirEntry::change_stamp) of the marker. A read-only directory may never have had one.
+    /// The [change stamp](DirEntry::change_stamp) of the marker. A read-only directory may never
+    /// have had one.
     pub(super) marker: Option<u64>,
     /// See [`DiskStatus::returns`](super::status::DiskStatus::returns).
     pub(super) returns: u64,

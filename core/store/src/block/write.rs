@@ -36,9 +36,11 @@ impl StagedFile {
 /// When the bytes of staged files are synced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SyncOrder {
-    /// A power failure leaves no torn file. Required if a file is replaced, which may be the only sound copy.
+    /// A power failure leaves no torn file. Required if a file is replaced, which may be the only
+    /// sound copy.
     BeforeRename,
-    /// A journaling file system then commits bytes and name together, so the sync of the folder costs no further flush.
+    /// A journaling file system then commits bytes and name together, so the sync of the folder
+    /// costs no further flush.
     AfterRename,
     /// The caller has synced the bytes, so only the names remain.
     Earlier,
@@ -49,16 +51,18 @@ pub(super) enum SyncOrder {
 pub type StoreResult = Result<Option<DeferredBlock>, PeerError>;
 
 impl BlockStore {
-    /// Stores blocks, with shared syncs unless configured otherwise, and returns a result for each, in order. An
-    /// existing file is compared, and synced like a new one: it may be from a write that was never acknowledged.
+    /// Stores blocks, with shared syncs unless configured otherwise, and returns a result for each,
+    /// in order. An existing file is compared, and synced like a new one: it may be from a write
+    /// that was never acknowledged.
     ///
     /// Errors: [`PeerError::Full`] if only the reserve is left, [`PeerError::Disk`].
     pub fn store(&self, blocks: &[Payload]) -> Vec<Result<(), PeerError>> {
         self.store_or_defer(blocks, 0).into_iter().map(|result| result.map(drop)).collect()
     }
 
-    /// Like [`BlockStore::store`], but may leave blocks of up to `deferred_max` bytes unsynced. The caller must pass those to
-    /// [`Db::commit_with_blocks`](crate::redb::Db::commit_with_blocks), with the rows that refer to them.
+    /// Like [`BlockStore::store`], but may leave blocks of up to `deferred_max` bytes unsynced. The
+    /// caller must pass those to [`Db::commit_with_blocks`](crate::redb::Db::commit_with_blocks),
+    /// with the rows that refer to them.
     pub fn store_or_defer(&self, blocks: &[Payload], deferred_max: u32) -> Vec<StoreResult> {
         let _pins: Vec<BlockPin> = blocks.iter().map(|block| self.pin(block.hash())).collect();
         let deferred_max = if self.may_defer.load(Relaxed) { deferred_max } else { 0 };
@@ -81,8 +85,8 @@ impl BlockStore {
         let mut first_indexes = BTreeMap::new();
         let mut budget = self.dirs.space_budget();
         let mut by_dir: BTreeMap<usize, Vec<StagedFile>> = BTreeMap::new();
-        // In a small group, each file waits for the device anyway. A slow device gets large groups, and writes their
-        // files in parallel.
+        // In a small group, each file waits for the device anyway. A slow device gets large groups,
+        // and writes their files in parallel.
         let is_direct = self.fsync != DataFsync::Off && blocks.len() < SYNCFS_FILES_MIN;
         for (index, block) in blocks.iter().enumerate() {
             if first_indexes.contains_key(&block.hash()) {
@@ -184,8 +188,9 @@ impl BlockStore {
         Ok(StagedFile { index, hash, tmp: Some(tmp), file: block_dir.file_path(hash, form) })
     }
 
-    /// The path of a sound file of this block, if any. Compares its bytes, so that a new upload replaces a file that
-    /// has been damaged since. After a failed sync, the bytes of a directory's files may be only in the cache.
+    /// The path of a sound file of this block, if any. Compares its bytes, so that a new upload
+    /// replaces a file that has been damaged since. After a failed sync, the bytes of a directory's
+    /// files may be only in the cache.
     fn find_intact_file(&self, block: &Payload) -> Option<(usize, String)> {
         let (form, bytes) = block.stored_bytes();
         let places = self.dirs.candidate_paths(block.hash()).into_iter();
@@ -210,7 +215,8 @@ impl BlockStore {
         staged.tmp.is_some() && self.dirs.disk.stat(&staged.file) != Ok(None)
     }
 
-    /// Makes the staged files of one directory visible and, unless the order is [`SyncOrder::Never`], durable.
+    /// Makes the staged files of one directory visible and, unless the order is
+    /// [`SyncOrder::Never`], durable.
     pub(super) fn commit_files(
         &self,
         dir: usize,
@@ -238,8 +244,8 @@ impl BlockStore {
         results
     }
 
-    /// Syncs the bytes of files. If that fails, it is unknown which are durable, and a second sync could falsely
-    /// succeed. So the new ones are removed.
+    /// Syncs the bytes of files. If that fails, it is unknown which are durable, and a second sync
+    /// could falsely succeed. So the new ones are removed.
     pub(super) fn sync_bytes(
         &self,
         dir: usize,
@@ -260,7 +266,8 @@ impl BlockStore {
 
     fn rename_into_place(&self, staged: &StagedFile) -> Result<(), PeerError> {
         let Some(tmp) = &staged.tmp else { return Ok(()) };
-        // Without the temporary file, the disk may be unmounted: create no folder in its mount point.
+        // Without the temporary file, the disk may be unmounted: create no folder in its mount
+        // point.
         let renamed = self.dirs.disk.finish(tmp, |disk| {
             match (disk.rename(tmp, &staged.file), staged.file.rsplit_once('/')) {
                 (Err(DiskError::NotFound), Some((folder, _))) if disk.stat(tmp) != Ok(None) => {
@@ -275,8 +282,9 @@ impl BlockStore {
         })
     }
 
-    /// Makes the names of these files durable. Also syncs the folders above, unless this process has done so: another
-    /// writer, or an earlier process, may have created a folder without syncing it.
+    /// Makes the names of these files durable. Also syncs the folders above, unless this process
+    /// has done so: another writer, or an earlier process, may have created a folder without
+    /// syncing it.
     fn sync_folders(&self, dir: usize, staged_files: &[StagedFile]) -> Result<(), PeerError> {
         if staged_files.is_empty() {
             return Ok(());
@@ -296,7 +304,8 @@ impl BlockStore {
         Ok(())
     }
 
-    /// Makes an existing file durable, whatever is configured. After a failed sync, only writing it again does that.
+    /// Makes an existing file durable, whatever is configured. After a failed sync, only writing it
+    /// again does that.
     pub(super) fn make_durable(
         &self,
         dir: usize,
@@ -320,7 +329,8 @@ impl BlockStore {
         results.pop().map_or(Ok(()), |(_, result)| result)
     }
 
-    /// Removes the file of a write that has failed. If it stays, the next start wipes it, or it is an orphan.
+    /// Removes the file of a write that has failed. If it stays, the next start wipes it, or it is
+    /// an orphan.
     pub(super) fn remove_tmp_file(&self, tmp: &str) {
         match self.dirs.disk.finish(tmp, |disk| disk.unlink(tmp)) {
             Ok(()) | Err(DiskError::NotFound) => {}

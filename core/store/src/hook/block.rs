@@ -18,8 +18,8 @@ use crate::{
     },
 };
 
-/// Counts the block's live references. Runs after a reference was merged, and before one is removed (`after` is then
-/// `None`).
+/// Counts the block's live references. Runs after a reference was merged, and before one is removed
+/// (`after` is then `None`).
 pub(crate) fn on_block_ref_changed(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],
@@ -33,7 +33,8 @@ pub(crate) fn on_block_ref_changed(
     debug_assert!(change <= 0 || before.is_none(), "a dropped reference never revives");
     let is_file_late = before == Some(BlockRefRow::Dropped) && applier.stored_block == Some(block);
     if is_file_late && applier.writer.get(Table::BlockCount, &key::block_count(block))?.is_none() {
-        // The drop of an aborted upload has overtaken this block. Without a count, the file would stay as an orphan.
+        // The drop of an aborted upload has overtaken this block. Without a count, the file would
+        // stay as an orphan.
         return change_refcount(applier, block, 0, Some(data)).map(drop);
     }
     if change == 0 || applier.replaces_damaged {
@@ -47,8 +48,8 @@ pub(crate) fn on_block_ref_changed(
     Ok(())
 }
 
-/// Changes a block's reference count, and returns the new one. At zero, the block is queued to be reaped. `data`
-/// has gained or lost the reference; a recount knows none.
+/// Changes a block's reference count, and returns the new one. At zero, the block is queued to be
+/// reaped. `data` has gained or lost the reference; a recount knows none.
 pub(crate) fn change_refcount(
     applier: &mut BatchApplier<'_>,
     block: Hash,
@@ -85,7 +86,8 @@ pub(crate) fn change_refcount(
     Ok(refs)
 }
 
-/// Runs after a reference was merged. A dropped one is kept as a tombstone until every replica has it.
+/// Runs after a reference was merged. A dropped one is kept as a tombstone until every replica has
+/// it.
 pub(crate) fn collect_dropped_ref(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],

@@ -1,4 +1,5 @@
-//! Hooks run in the transaction that changes a row. They maintain counters and payload rows, and queue jobs.
+//! Hooks run in the transaction that changes a row. They maintain counters and payload rows, and
+//! queue jobs.
 
 mod block;
 mod object;

@@ -83,10 +83,12 @@ pub(crate) fn on_object_merged(
         {
             restore_payload(applier, position, incoming.version, meta, payload)?;
         }
-        // Its tags may have changed, or a null version from before versioning gets a row of its own.
+        // Its tags may have changed, or a null version from before versioning gets a row of its
+        // own.
         count_object(applier, row_key, before.as_ref(), Some(after))?;
         if let (Content::Deleted, Some(tombstone)) = (&after.content, bytes_to_write) {
-            // Concurrent tagging has changed the tombstone's bytes, and collection needs an exact match.
+            // Concurrent tagging has changed the tombstone's bytes, and collection needs an exact
+            // match.
             queue_collection(applier, Table::Object, row_key, tombstone)?;
         }
     } else {
@@ -144,7 +146,8 @@ pub(crate) fn on_object_merged(
     Ok(())
 }
 
-/// Records which of two versions of an object has replaced the other, for the writer of the older one.
+/// Records which of two versions of an object has replaced the other, for the writer of the older
+/// one.
 fn record_replacement(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],
@@ -220,8 +223,9 @@ pub(crate) fn on_object_removed(
     count_object(applier, row_key, Some(row), None)
 }
 
-/// Drops the data of the losing row, unless the winner has the same data. Blocks and parts stay listed for as long as
-/// an unreferenced block stays on disk: a GET that has read the losing row continues to read their lists, page by page.
+/// Drops the data of the losing row, unless the winner has the same data. Blocks and parts stay
+/// listed for as long as an unreferenced block stays on disk: a GET that has read the losing row
+/// continues to read their lists, page by page.
 fn drop_content(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],

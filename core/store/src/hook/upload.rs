@@ -104,8 +104,8 @@ pub(crate) fn start_counting_parts(
     applier.add_part_bytes(bucket, size.into(), metadata)
 }
 
-/// Subtracts the parts of an upload from its bucket's counter: they now belong to an object, or their data is being
-/// dropped. Reads at most 10,000 rows.
+/// Subtracts the parts of an upload from its bucket's counter: they now belong to an object, or
+/// their data is being dropped. Reads at most 10,000 rows.
 pub(super) fn stop_counting_parts(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],
@@ -123,7 +123,8 @@ pub(super) fn stop_counting_parts(
     }
 }
 
-/// The bucket whose counter includes the parts of this upload, given the key of the upload's intent.
+/// The bucket whose counter includes the parts of this upload, given the key of the upload's
+/// intent.
 pub(crate) fn find_upload_bucket(
     snapshot: &dyn Snapshot,
     upload: &[u8],

@@ -1,5 +1,5 @@
-//! Follows the changes of the database, so that a copy of it needs no long read transaction: redb reuses no page while one
-//! is open.
+//! Follows the changes of the database, so that a copy of it needs no long read transaction: redb
+//! reuses no page while one is open.
 
 use std::{
     collections::BTreeSet,
@@ -9,7 +9,8 @@ use std::{
 use super::{Db, DbSnapshot};
 use crate::{StoreError, Table};
 
-/// Bytes of keys that are remembered between two steps of a copy, before the last commit's. Those of 5,000 PUTs.
+/// Bytes of keys that are remembered between two steps of a copy, before the last commit's. Those
+/// of 5,000 PUTs.
 const KEY_BYTES_MAX: usize = if cfg!(test) { 16 << 10 } else { 2 << 20 };
 
 /// Bytes that the set needs beside each key.

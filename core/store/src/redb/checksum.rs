@@ -1,11 +1,12 @@
-//! Checksums of stored values. redb verifies its pages only after an unclean stop, so it returns values with
-//! bit rot without an error.
+//! Checksums of stored values. redb verifies its pages only after an unclean stop, so it returns
+//! values with bit rot without an error.
 //!
 //! A value is followed by a CRC-32C of key and value, and by [`CHECKSUM_TRAILER`].
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// Ends every value with a checksum. Format 2 had values with and without one, and told them apart by this.
+/// Ends every value with a checksum. Format 2 had values with and without one, and told them apart
+/// by this.
 pub const CHECKSUM_TRAILER: [u8; 4] = [0xf7, b'm', b'w', 0x02];
 
 fn row_checksum(row_key: &[u8], value: &[u8]) -> [u8; 4] {

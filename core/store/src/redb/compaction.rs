@@ -8,18 +8,21 @@ use crate::{Snapshot, StoreError, Table};
 /// Compacting a smaller file is not worth it.
 const COMPACT_FILE_BYTES_MIN: u64 = 16 << 20;
 
-/// redb keeps the path of each used page in memory, roughly 200 bytes for 4 KiB. With more, a small machine might not start.
+/// redb keeps the path of each used page in memory, roughly 200 bytes for 4 KiB. With more, a small
+/// machine might not start.
 const COMPACT_USED_BYTES_MAX: u64 = 2 << 30;
 
 /// The rows of each table from which its size is estimated.
 const SAMPLE_ROWS: usize = 1000;
 
-/// Disk space that a compaction may use. It moves pages to places in the file that have been written before.
+/// Disk space that a compaction may use. It moves pages to places in the file that have been
+/// written before.
 const COMPACT_FREE_BYTES_MIN: u64 = 1 << 20;
 
 impl Db {
-    /// The bytes in pages with rows. The rest of the file is free, and is reused before the file grows. Reads the whole
-    /// database, one table at a time, because redb cannot reuse the pages of a snapshot.
+    /// The bytes in pages with rows. The rest of the file is free, and is reused before the file
+    /// grows. Reads the whole database, one table at a time, because redb cannot reuse the pages of
+    /// a snapshot.
     pub fn used_bytes(&self) -> Result<u64, StoreError> {
         Table::ALL.iter().try_fold(0, |sum, table| {
             let snapshot = self.snapshot()?;
@@ -29,7 +32,8 @@ impl Db {
         })
     }
 
-    /// Whether the rows use at most this many bytes. An estimate comes first, so that a usual start reads little.
+    /// Whether the rows use at most this many bytes. An estimate comes first, so that a usual start
+    /// reads little.
     fn fits_into(&self, bytes: u64) -> Result<bool, StoreError> {
         let rows = self.snapshot()?;
         let mut stored = 0;
@@ -43,8 +47,8 @@ impl Db {
     }
 
     /// Shrinks the file, which has `len` bytes on the disk, if most of them are free. Only
-    /// at a start, before the database is used. With next to no `available` space the file stays as it is: redb fails
-    /// for good if the disk fills up meanwhile.
+    /// at a start, before the database is used. With next to no `available` space the file stays as
+    /// it is: redb fails for good if the disk fills up meanwhile.
     ///
     /// After an error, the database cannot be used.
     pub fn compact(&mut self, len: u64, available: u64) -> Result<(), OpenError> {

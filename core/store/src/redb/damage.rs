@@ -1,7 +1,8 @@
-//! Damaged pages. redb trusts the pages of a file that was closed cleanly, so a bad sector makes it panic.
+//! Damaged pages. redb trusts the pages of a file that was closed cleanly, so a bad sector makes it
+//! panic.
 //!
-//! Such damage is a [`StoreError::Engine`]. [`StoreError::Damaged`] means one known row, which jobs skip or replace, but
-//! nobody knows which rows a damaged page had.
+//! Such damage is a [`StoreError::Engine`]. [`StoreError::Damaged`] means one known row, which jobs
+//! skip or replace, but nobody knows which rows a damaged page had.
 
 use std::{
     any::Any,
@@ -25,7 +26,8 @@ const DAMAGED_PAGE: &str = "damaged page";
 pub(crate) struct Damage {
     pub(super) rows: DamagedRows,
     is_found: AtomicBool,
-    /// Set if damage has interrupted a change. redb's state in memory is then unfit for any further commit.
+    /// Set if damage has interrupted a change. redb's state in memory is then unfit for any further
+    /// commit.
     write_error: OnceLock<StoreError>,
     /// The disk's error for the first bad sector.
     read_error: OnceLock<String>,
@@ -73,7 +75,8 @@ impl Damage {
         })
     }
 
-    /// Runs a whole transaction. After damage, redb may panic again when it drops that. Other panics are bugs, and continue.
+    /// Runs a whole transaction. After damage, redb may panic again when it drops that. Other
+    /// panics are bugs, and continue.
     pub(super) fn guard_transaction<T>(
         &self,
         transaction: impl FnOnce() -> Result<T, StoreError>,
@@ -100,12 +103,14 @@ impl Db {
         self.damage.is_found.load(Relaxed)
     }
 
-    /// Whether a damaged row waits for the next commit to record it. The shell of an idle node must cause that commit.
+    /// Whether a damaged row waits for the next commit to record it. The shell of an idle node must
+    /// cause that commit.
     pub fn has_unrecorded_damage(&self) -> bool {
         self.damage.rows.is_unrecorded()
     }
 
-    /// Counts the damage as one error of the metadata disk. Each request may meet the same page again.
+    /// Counts the damage as one error of the metadata disk. Each request may meet the same page
+    /// again.
     pub fn add_damage_to(&self, disk: &mut DiskStatus) {
         if let Some(error) = self.damage.read_error.get() {
             disk.errors.read += 1;
@@ -122,7 +127,8 @@ impl Db {
         Table::ALL.into_iter().try_for_each(|table| self.measure_rows(table, usize::MAX).map(drop))
     }
 
-    /// The stored bytes of the first rows of a table. Verifies no checksum, because the format marker has none.
+    /// The stored bytes of the first rows of a table. Verifies no checksum, because the format
+    /// marker has none.
     pub(super) fn measure_rows(&self, table: Table, limit: usize) -> Result<u64, StoreError> {
         let snapshot = self.snapshot()?;
         let rows = snapshot.table(table)?;
@@ -133,7 +139,8 @@ impl Db {
         })
     }
 
-    /// Closes a database that may be damaged. redb commits once more when it closes a file, and may panic over that.
+    /// Closes a database that may be damaged. redb commits once more when it closes a file, and may
+    /// panic over that.
     pub fn close_damaged(self) {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(self))) {
             log::warn!("cannot close the metadata database: {}", describe_panic(&*panic));

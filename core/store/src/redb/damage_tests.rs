@@ -106,7 +106,8 @@ fn a_zeroed_page_causes_errors_but_no_panic_and_no_wrong_answer() {
     let mut has_written_beside_damage = false;
     for (page, _) in bytes.chunks(4096).enumerate().filter(|(_, page)| page[0] != 0) {
         let disk = TestDisk(Arc::new(Mutex::new((bytes.clone(), false))));
-        // The damage comes after the file is open, so that opening always succeeds. No cache hides it.
+        // The damage comes after the file is open, so that opening always succeeds. No cache hides
+        // it.
         let db = Db::open(disk.clone(), 0, DELAYS).unwrap();
         disk.lock_state().0[page * 4096..][..4096].fill(0);
         let mut errors = Vec::new();

@@ -7,8 +7,8 @@
 //! | 3 | all have one |
 //! | 4 | as in format 3. [`Table::Meta`] has rows that 0.3.0 would ignore, and so delete data that they protect. Counters include metadata |
 //!
-//! A database of an earlier format is opened only to replay its journal and to take a snapshot. Then it is
-//! [migrated](super::migration).
+//! A database of an earlier format is opened only to replay its journal and to take a snapshot.
+//! Then it is [migrated](super::migration).
 
 use ::redb::{ReadableTable, WriteTransaction};
 

@@ -12,14 +12,15 @@ use crate::{
     journal::{self, RecoveredJournal, RunId, SyncPolicy},
 };
 
-/// Calls of [`Db::tick_journal`] from the journal's first record to a checkpoint: an hour. Damage to the journal's end looks
-/// like a torn write, so its age must have a bound.
+/// Calls of [`Db::tick_journal`] from the journal's first record to a checkpoint: an hour. Damage
+/// to the journal's end looks like a torn write, so its age must have a bound.
 const AGE_TICKS_MAX: u32 = 3600;
 
 /// Calls of [`Db::tick_journal`] without a commit before a checkpoint of a small database.
 const IDLE_TICKS_MAX: u32 = 10;
 
-/// A checkpoint writes 50 kB, and 125 kB for each GB of the database. Up to this size, a lone write costs 100 kB with it.
+/// A checkpoint writes 50 kB, and 125 kB for each GB of the database. Up to this size, a lone write
+/// costs 100 kB with it.
 const SMALL_DATABASE_BYTES_MAX: u64 = 400_000_000;
 
 /// The journal of an open database.
@@ -42,8 +43,8 @@ pub(super) struct Journal {
     idle_ticks: u32,
     /// Whether a record waits for the periodic sync.
     needs_sync: bool,
-    /// Whether a write or sync has failed. The last record may then be incomplete, so a replay would not find later
-    /// ones. A second sync could succeed although the data is lost.
+    /// Whether a write or sync has failed. The last record may then be incomplete, so a replay
+    /// would not find later ones. A second sync could succeed although the data is lost.
     failed: bool,
 }
 
@@ -137,9 +138,11 @@ fn may_rely_on_damage(guard: &Guard) -> bool {
 /// The result of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JournalReplay {
-    /// The number of transactions replayed. `whole` is false if some are missing, because records or rows are damaged.
+    /// The number of transactions replayed. `whole` is false if some are missing, because records
+    /// or rows are damaged.
     Records { count: u64, is_complete: bool },
-    /// The journal belongs to another database, or to another state of this one: for example, to that before a restore.
+    /// The journal belongs to another database, or to another state of this one: for example, to
+    /// that before a restore.
     Foreign,
     /// The journal that this database needs does not exist.
     Missing,
@@ -150,8 +153,9 @@ impl Db {
         self.journal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes a transaction and its blocks durable by the journal. Without a journal or room in it, the transaction becomes a
-    /// checkpoint instead. After an error, it must not be committed, and neither must any other.
+    /// Makes a transaction and its blocks durable by the journal. Without a journal or room in it,
+    /// the transaction becomes a checkpoint instead. After an error, it must not be committed, and
+    /// neither must any other.
     pub(super) fn prepare_commit(
         &self,
         journal: Option<&mut Journal>,
@@ -201,7 +205,8 @@ impl Db {
         transaction.set_durability(Durability::None).map_err(engine_error)
     }
 
-    /// Commits through this journal from now on. The file must be [`journal::empty_journal`] and durable.
+    /// Commits through this journal from now on. The file must be [`journal::empty_journal`] and
+    /// durable.
     pub fn begin_journal(
         &self,
         file: impl StorageBackend,
@@ -243,9 +248,9 @@ impl Db {
         Ok(self.read_journal_position()?.run == Some(JournalPosition::NO_RUN))
     }
 
-    /// Applies the records of the last run's journal that this database lacks. No new journal may have begun.
-    /// Then [its blocks](Db::list_journaled_blocks) must be written again. The old journal must be kept until
-    /// [`Db::end_journal`] has made the result durable.
+    /// Applies the records of the last run's journal that this database lacks. No new journal may
+    /// have begun. Then [its blocks](Db::list_journaled_blocks) must be written again. The old
+    /// journal must be kept until [`Db::end_journal`] has made the result durable.
     pub fn replay(
         &self,
         journal: Option<RecoveredJournal<'_>>,
@@ -285,8 +290,8 @@ impl Db {
                     .iter_mut()
                     .for_each(|batch| batch.ops.retain(|op| !matches!(op, Op::Correct(_))));
             } else {
-                // Drop the guards that expect a damaged row. They held when the batch was acknowledged, but would refuse it now if
-                // only a bad cable had garbled that row.
+                // Drop the guards that expect a damaged row. They held when the batch was
+                // acknowledged, but would refuse it now if only a bad cable had garbled that row.
                 for batch in &mut batches {
                     batch.guards.retain(|guard| !may_rely_on_damage(guard));
                 }
@@ -315,8 +320,8 @@ impl Db {
         Ok(JournalReplay::Records { count, is_complete: whole })
     }
 
-    /// Makes the deferred blocks and then the database durable, so that the next record is written to the beginning of the journal. Does nothing if
-    /// there are no records.
+    /// Makes the deferred blocks and then the database durable, so that the next record is written
+    /// to the beginning of the journal. Does nothing if there are no records.
     ///
     /// # Errors
     /// [`StoreError::Engine`]: the disk failed. The process must not write any more.
@@ -327,8 +332,8 @@ impl Db {
         }
     }
 
-    /// Makes a checkpoint if there were this many changes since the last one, and returns whether it did. Each change may
-    /// dirty some pages, which the checkpoint writes while commits wait.
+    /// Makes a checkpoint if there were this many changes since the last one, and returns whether
+    /// it did. Each change may dirty some pages, which the checkpoint writes while commits wait.
     ///
     /// # Errors
     /// See [`Db::checkpoint`].
@@ -341,8 +346,9 @@ impl Db {
         }
     }
 
-    /// Call each second, with the length of the database's file. Syncs the journal if it is synced periodically. Makes a
-    /// checkpoint once its first record is an hour old, or once a small database has been idle for ten seconds.
+    /// Call each second, with the length of the database's file. Syncs the journal if it is synced
+    /// periodically. Makes a checkpoint once its first record is an hour old, or once a small
+    /// database has been idle for ten seconds.
     ///
     /// # Errors
     /// See [`Db::checkpoint`].
@@ -366,10 +372,11 @@ impl Db {
         }
     }
 
-    /// Makes the database durable without a journal, whose file is of no use then. Later commits are durable, each by
-    /// itself. After an error, the journal is still needed.
+    /// Makes the database durable without a journal, whose file is of no use then. Later commits
+    /// are durable, each by itself. After an error, the journal is still needed.
     pub fn end_journal(&self) -> Result<(), StoreError> {
-        // Locked until the journal is gone, so that no commit gets into it after the last checkpoint.
+        // Locked until the journal is gone, so that no commit gets into it after the last
+        // checkpoint.
         let mut journal = self.lock_journal();
         let number = match &*journal {
             Some(journal) => journal.last_record,
@@ -385,7 +392,8 @@ impl Db {
 
     fn checkpoint_journal(&self, journal: &mut Journal) -> Result<(), StoreError> {
         if !journal.is_empty() {
-            // A number without a record tells a replay that the blocks of the earlier records are durable.
+            // A number without a record tells a replay that the blocks of the earlier records are
+            // durable.
             let number = journal.last_record + 1;
             let run = Some(journal.run);
             self.commit_position(JournalPosition { number, run }, Some(journal))?;

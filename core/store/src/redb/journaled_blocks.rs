@@ -19,11 +19,13 @@ use crate::{
     table::key,
 };
 
-/// Runs the sync of the data directories for a checkpoint. Commits wait for it, so it should leave a slow one to another thread.
+/// Runs the sync of the data directories for a checkpoint. Commits wait for it, so it should leave
+/// a slow one to another thread.
 pub type SyncRunner = fn(Box<dyn FnOnce() + Send>);
 
 impl Db {
-    /// Sets the block store whose deferred blocks this database commits. Writes the stashed blocks, whose files a crash may have torn.
+    /// Sets the block store whose deferred blocks this database commits. Writes the stashed blocks,
+    /// whose files a crash may have torn.
     pub fn set_block_store(&mut self, files: Arc<BlockStore>) {
         self.files = Some(files);
         if let Err(error) = self.write_stashed_blocks() {
@@ -35,11 +37,11 @@ impl Db {
         self.run_sync = run_sync;
     }
 
-    /// The blocks whose files may be missing or torn after a crash. Call it after [`Db::replay`], and pass the result to
-    /// [`BlockStore::rewrite_blocks`] before [`Db::end_journal`].
+    /// The blocks whose files may be missing or torn after a crash. Call it after [`Db::replay`],
+    /// and pass the result to [`BlockStore::rewrite_blocks`] before [`Db::end_journal`].
     ///
-    /// They include those of records that the database had before the replay: redb makes all commits durable when it is
-    /// closed, and so does a start that fails later.
+    /// They include those of records that the database had before the replay: redb makes all
+    /// commits durable when it is closed, and so does a start that fails later.
     pub fn list_journaled_blocks(
         &self,
         journal: &RecoveredJournal<'_>,
@@ -62,7 +64,8 @@ impl Db {
         Ok(needed)
     }
 
-    /// Makes the files of all committed blocks durable, so that the rows of an earlier snapshot no longer need the journal.
+    /// Makes the files of all committed blocks durable, so that the rows of an earlier snapshot no
+    /// longer need the journal.
     pub(crate) fn sync_committed_blocks(&self) -> Result<(), StoreError> {
         self.checkpoint()?;
         self.write_stashed_blocks().map_err(|error| {
@@ -72,8 +75,9 @@ impl Db {
         })
     }
 
-    /// Makes the files of the journal's blocks durable, and those of `fresh` ones, which are in no record. A block whose
-    /// sync is uncertain or late is stashed, so the journal is needed until `transaction` is durable.
+    /// Makes the files of the journal's blocks durable, and those of `fresh` ones, which are in no
+    /// record. A block whose sync is uncertain or late is stashed, so the journal is needed until
+    /// `transaction` is durable.
     pub(super) fn sync_blocks(
         &self,
         journal: Option<&Journal>,

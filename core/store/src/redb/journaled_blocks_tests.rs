@@ -142,8 +142,8 @@ impl RunningNode {
     }
 }
 
-/// Fails the data disk at this step of ten writes, once or for good. Then the power fails, also during the replay. Returns
-/// whether the writes have reached the step.
+/// Fails the data disk at this step of ten writes, once or for good. Then the power fails, also
+/// during the replay. Returns whether the writes have reached the step.
 fn fail_data_disk_at(step: u8, is_permanent: bool) -> bool {
     let node = RunningNode::with_blocks(&["a", "b"], 0);
     let data = Arc::clone(&node.disks.data);

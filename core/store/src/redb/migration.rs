@@ -1,11 +1,13 @@
-//! Converts a database of an earlier format. The counters of buckets get the weight of their metadata. In formats 1
-//! and 2, every sound value also gets its checksum.
+//! Converts a database of an earlier format. The counters of buckets get the weight of their
+//! metadata. In formats 1 and 2, every sound value also gets its checksum.
 //!
-//! The first transaction changes the marker, so that earlier releases refuse the database from then on. Each further
-//! one converts a chunk of rows, and records where the next one begins. So a start continues an interrupted migration.
+//! The first transaction changes the marker, so that earlier releases refuse the database from then
+//! on. Each further one converts a chunk of rows, and records where the next one begins. So a start
+//! continues an interrupted migration.
 //!
-//! A *legacy* value has no checksum. A value whose checksum is damaged can look like one. So a value gets a
-//! checksum only if it decodes exactly as a row of its table. All others stay, and read as damaged.
+//! A *legacy* value has no checksum. A value whose checksum is damaged can look like one. So a
+//! value gets a checksum only if it decodes exactly as a row of its table. All others stay, and
+//! read as damaged.
 
 use std::ops::Bound;
 
@@ -44,10 +46,12 @@ use crate::{
 /// Key in [`Table::Meta`] of the [`MigrationRow`], while a migration is unfinished.
 pub(super) const PROGRESS_KEY: &[u8] = MetaKey::Migration.bytes();
 
-/// Key in [`Table::Meta`] with which format 2 records that its counters include the parts of open uploads.
+/// Key in [`Table::Meta`] with which format 2 records that its counters include the parts of open
+/// uploads.
 const UPLOADS_COUNTED_KEY: &[u8] = MetaKey::UploadsCounted.bytes();
 
-/// Key in [`Table::Meta`] with which formats 1 and 2 record that they have fingerprints. Both always have them.
+/// Key in [`Table::Meta`] with which formats 1 and 2 record that they have fingerprints. Both
+/// always have them.
 const FINGERPRINTED_KEY: &[u8] = MetaKey::Fingerprinted.bytes();
 
 /// Bytes that one transaction converts. Bounds its dirty pages, and the disk space that it needs.
@@ -156,8 +160,8 @@ fn locate_payload(row_key: &[u8], row: &[u8]) -> Option<(Vec<u8>, u64)> {
     Some((key::inline(position, summary.version), summary.size))
 }
 
-/// Whether these stored bytes are exactly a value of the table, without a checksum. Any bytes can be a payload: only its
-/// object's row knows its size.
+/// Whether these stored bytes are exactly a value of the table, without a checksum. Any bytes can
+/// be a payload: only its object's row knows its size.
 pub(super) fn is_legacy_value(table: Table, row_key: &[u8], stored: &[u8]) -> bool {
     // A damaged length inside a row can make the checksum a part of its last field.
     if stored.ends_with(&checksum::CHECKSUM_TRAILER) {
@@ -183,7 +187,8 @@ fn decodes_as<R: table::Decode>(table: Table, stored: &[u8]) -> bool {
     table::decode::<R>(table, stored).is_ok()
 }
 
-/// Whether these bytes are a value of the table. Payloads and the rows of [`Table::Meta`] have no common type.
+/// Whether these bytes are a value of the table. Payloads and the rows of [`Table::Meta`] have no
+/// common type.
 pub(super) fn decodes_as_row(table: Table, stored: &[u8]) -> bool {
     match table {
         Table::Meta | Table::Inline => true,
@@ -229,10 +234,11 @@ fn weigh_buckets(tables: &mut dyn Writer) -> Result<(), StoreError> {
 }
 
 impl Db {
-    /// Converts a database of an earlier format, whose journal has ended. `snapshot` is the time of its snapshot, for
-    /// which blocks are held.
+    /// Converts a database of an earlier format, whose journal has ended. `snapshot` is the time of
+    /// its snapshot, for which blocks are held.
     ///
-    /// After an error, the database cannot be used. Opening it again continues the migration, if that has begun.
+    /// After an error, the database cannot be used. Opening it again continues the migration, if
+    /// that has begun.
     pub fn migrate(&mut self, snapshot: Timestamp) -> Result<(), OpenError> {
         let epoch = snapshots::read_epoch(&self.snapshot()?)?.unwrap_or(0);
         let transaction = self.begin_durable()?;
@@ -282,7 +288,8 @@ impl Db {
         Ok(())
     }
 
-    /// Whether any payload lacks a sound checksum. One scan in order saves a lookup for each object.
+    /// Whether any payload lacks a sound checksum. One scan in order saves a lookup for each
+    /// object.
     fn has_legacy_payloads(&self) -> Result<bool, OpenError> {
         let snapshot = self.snapshot()?;
         for row in snapshot.raw_rows(Table::Inline)? {
@@ -294,7 +301,8 @@ impl Db {
         Ok(false)
     }
 
-    /// Converts one chunk, and commits. Returns where the next one begins; `None` if the migration has ended.
+    /// Converts one chunk, and commits. Returns where the next one begins; `None` if the migration
+    /// has ended.
     fn convert_chunk(
         &self,
         transaction: WriteTransaction,
@@ -311,7 +319,8 @@ impl Db {
                 tables.put(*table, row_key, value)?;
             }
             if chunk.has_damage {
-                // The repair of tables then replaces damaged rows from other nodes, or reports them.
+                // The repair of tables then replaces damaged rows from other nodes, or reports
+                // them.
                 tables.put(Table::Meta, DAMAGED_COUNT_KEY, &table::encode(&0_u64))?;
             }
             if let Some(next) = &next {

@@ -58,7 +58,8 @@ fn fill_database(disk: &TestDisk) -> Db {
     db
 }
 
-/// Closes a database as the release of this format would have left it. In format 2, every second row is from format 1.
+/// Closes a database as the release of this format would have left it. In format 2, every second
+/// row is from format 1.
 fn close_in_format(db: Db, format: u32) {
     for table in Table::ALL {
         for (at, (row_key, _)) in list_stored(&db, table).into_iter().enumerate() {

@@ -97,7 +97,8 @@ fn put_small_object(number: u8) -> Batch {
     )
 }
 
-/// Small objects, blocks of which the even ones are listed on this node, and rows that only this node has.
+/// Small objects, blocks of which the even ones are listed on this node, and rows that only this
+/// node has.
 fn fill_disk() -> TestDisk {
     let disk = TestDisk::default();
     let mut batches: Vec<Batch> = (0..OBJECTS).map(put_small_object).collect();
@@ -456,7 +457,8 @@ fn only_a_page_that_fails_again_is_damaged() {
         let disk = fill_disk();
         let sector = BadSector::new(&disk, 1 << 20, failures);
         let page = Arc::clone(&sector.page);
-        // The damage comes after the file is open, so that opening always succeeds. No cache hides it.
+        // The damage comes after the file is open, so that opening always succeeds. No cache hides
+        // it.
         let db = Db::open(sector, 0, DELAYS).unwrap();
         page.store(find_leaves(&disk, &named_key("object 077"))[0].try_into().unwrap(), Relaxed);
         (disk, db)

@@ -1,5 +1,6 @@
-//! Bad sectors. A disk answers them with an error, after which redb would refuse all further calls. So a page on a bad
-//! sector reads as zeros instead, which is [damage](super::damage) of that page alone.
+//! Bad sectors. A disk answers them with an error, after which redb would refuse all further calls.
+//! So a page on a bad sector reads as zeros instead, which is [damage](super::damage) of that page
+//! alone.
 
 use std::{io, ops::Bound, sync::Arc};
 
@@ -14,8 +15,8 @@ pub(super) enum SectorRead {
     Bad(io::Error),
 }
 
-/// Reads a range of the file. It is on a bad sector if it fails twice, and the file's header is readable in between. A
-/// backend should read that header from the disk, not from a cache.
+/// Reads a range of the file. It is on a bad sector if it fails twice, and the file's header is
+/// readable in between. A backend should read that header from the disk, not from a cache.
 ///
 /// # Errors
 /// The disk fails as a whole, or the range is beyond the end of the file.

@@ -1,5 +1,6 @@
-//! Stashed blocks: blocks of the journal whose files a checkpoint could not make durable in time. The checkpoint keeps them as
-//! rows instead. No further syncs are deferred meanwhile, so the size of the journal bounds them.
+//! Stashed blocks: blocks of the journal whose files a checkpoint could not make durable in time.
+//! The checkpoint keeps them as rows instead. No further syncs are deferred meanwhile, so the size
+//! of the journal bounds them.
 
 use ::redb::WriteTransaction;
 use mews_base::{error::PeerError, id::Hash, time::Timestamp};
@@ -14,11 +15,13 @@ use crate::{
     table::{key::prefix_range, names::MetaPrefix},
 };
 
-/// In [`Table::Meta`], before the hash. The value is `p` (plain) or `z` (zstd), and the bytes of the file.
+/// In [`Table::Meta`], before the hash. The value is `p` (plain) or `z` (zstd), and the bytes of
+/// the file.
 const STASHED_PREFIX: &[u8] = MetaPrefix::StashedBlock.bytes();
 
 impl Db {
-    /// Keeps blocks durably until [`Db::write_stashed_blocks`] succeeds. For the start, before the journal has begun.
+    /// Keeps blocks durably until [`Db::write_stashed_blocks`] succeeds. For the start, before the
+    /// journal has begun.
     pub fn stash_blocks(&self, blocks: &[Payload]) -> Result<(), StoreError> {
         let transaction = self.begin_durable()?;
         self.stash_in(&transaction, blocks)?;
@@ -40,8 +43,8 @@ impl Db {
         Ok(())
     }
 
-    /// Writes the stashed blocks to their files, and then removes their rows. Call it every few seconds, on a thread that may wait
-    /// for the data disks.
+    /// Writes the stashed blocks to their files, and then removes their rows. Call it every few
+    /// seconds, on a thread that may wait for the data disks.
     pub fn write_stashed_blocks(&self) -> Result<(), PeerError> {
         let Some(files) = &self.files else { return Ok(()) };
         let (blocks, removals) = self.read_stashed_blocks()?;

@@ -1,4 +1,5 @@
-//! The rows of a redb transaction, as [`Snapshot`] and [`Writer`]. Each value is verified when it is read.
+//! The rows of a redb transaction, as [`Snapshot`] and [`Writer`]. Each value is verified when it
+//! is read.
 
 use std::{
     cell::OnceCell,
@@ -131,7 +132,8 @@ impl ValueVerifier<'_> {
         })
     }
 
-    /// The value without its checksum. Every read, listing and write passes here, so no caller needs to record damage.
+    /// The value without its checksum. Every read, listing and write passes here, so no caller
+    /// needs to record damage.
     fn verify<'v>(&self, key: &[u8], stored: &'v [u8]) -> Stored<&'v [u8]> {
         if let Some(value) = self.format.verify(self.table, key, stored) {
             return Stored::Sound(value);

@@ -27,7 +27,8 @@ pub struct Lww<T> {
 }
 
 impl<T: PartialEq> Lww<T> {
-    /// Sets the value with a later stamp, even if the clock has gone back. An equal value keeps its stamp.
+    /// Sets the value with a later stamp, even if the clock has gone back. An equal value keeps its
+    /// stamp.
     pub fn set(&mut self, value: T, now: Timestamp) {
         if value != self.value {
             *self = Self { at: Stamp::later_than(now, self.at), value };
@@ -73,8 +74,8 @@ pub struct BucketRow {
     /// Its aliases: true where the alias is in use.
     #[serde(rename = "n")]
     pub aliases: BTreeMap<String, Lww<bool>>,
-    /// Deletions in progress: for each alias under which one has started, the stamp of the alias at that time. The
-    /// bucket is sealed until the alias is set again. The later wins.
+    /// Deletions in progress: for each alias under which one has started, the stamp of the alias at
+    /// that time. The bucket is sealed until the alias is set again. The later wins.
     #[serde(rename = "d", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub seals: BTreeMap<String, Stamp>,
     /// The quota.
@@ -154,9 +155,9 @@ impl Versioning {
     }
 }
 
-/// The value of a row in [`Table::Setting`](crate::Table::Setting), keyed by [`key::setting`](super::key::setting).
-/// Settings that object requests need are in the [`BucketRow`], which they read anyway. Those of the cluster have a bucket
-/// ID of zeros.
+/// The value of a row in [`Table::Setting`](crate::Table::Setting), keyed by
+/// [`key::setting`](super::key::setting). Settings that object requests need are in the
+/// [`BucketRow`], which they read anyway. Those of the cluster have a bucket ID of zeros.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingRow {
     /// The document as clients get it. `None` if it was deleted.
@@ -164,7 +165,8 @@ pub struct SettingRow {
     pub document: Lww<Option<String>>,
 }
 
-/// The elements of a bucket's encryption configuration beside the default encryption. `None` if one was not sent.
+/// The elements of a bucket's encryption configuration beside the default encryption. `None` if one
+/// was not sent.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -172,7 +174,8 @@ pub struct EncryptionOptions {
     /// Whether new objects with SSE-C are refused.
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     pub blocks_customer_keys: Option<bool>,
-    /// `BucketKeyEnabled`. It has no effect without KMS, but Terraform compares it with the value that it has sent.
+    /// `BucketKeyEnabled`. It has no effect without KMS, but Terraform compares it with the value
+    /// that it has sent.
     #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
     pub bucket_key: Option<bool>,
 }
@@ -193,7 +196,8 @@ pub struct Quotas {
 /// A bucket's website configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Website {
-    /// The index document: the suffix that is added to keys of folders. Empty in a website that only redirects.
+    /// The index document: the suffix that is added to keys of folders. Empty in a website that
+    /// only redirects.
     #[serde(rename = "i")]
     pub index: String,
     /// The key of the error document.
@@ -242,7 +246,8 @@ pub struct RoutingRule {
     /// `None` keeps the scheme of the request.
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<Protocol>,
-    /// The status of the response: of a redirect, or 200 or 404 to return another object without one. `None`: 301.
+    /// The status of the response: of a redirect, or 200 or 404 to return another object without
+    /// one. `None`: 301.
     #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
     /// How the key changes. `None` keeps it.
@@ -283,7 +288,8 @@ pub struct CorsRule {
     /// An optional ID for users.
     #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// Allowed origins, such as `https://www.example.org`. A `*` stands for any text, including none.
+    /// Allowed origins, such as `https://www.example.org`. A `*` stands for any text, including
+    /// none.
     #[serde(rename = "o")]
     pub origins: Vec<String>,
     #[serde(rename = "m")]
@@ -327,7 +333,8 @@ impl BucketRow {
         ]
     }
 
-    /// Differs after any change of these settings. Their latest stamp does not, if a slow clock has dated the change.
+    /// Differs after any change of these settings. Their latest stamp does not, if a slow clock has
+    /// dated the change.
     pub fn sum_access_stamps(&self) -> u64 {
         self.list_access_stamps().iter().fold(0, |sum, stamp| sum.wrapping_add(stamp.0))
     }
@@ -347,8 +354,8 @@ impl BucketRow {
         self.global_aliases().next().or(last)
     }
 
-    /// Where versions written now are kept. With object lock, each has an ID, even if versioning was suspended at the same
-    /// moment: a null version would be replaced by the next one.
+    /// Where versions written now are kept. With object lock, each has an ID, even if versioning
+    /// was suspended at the same moment: a null version would be replaced by the next one.
     pub fn new_version_slot(&self) -> Option<VersionSlot> {
         match self.versioning.value {
             _ if self.lock.value.is_some() => Some(VersionSlot::Id),
@@ -364,8 +371,8 @@ impl BucketRow {
         self.versioning.at.max(self.lock.at).max(self.notifications.at).max(moved)
     }
 
-    /// The date for a change of these rules. It is later than [`Self::rules_changed_at`] even by a slow clock, because
-    /// replicas recognise an outdated writer by that stamp alone.
+    /// The date for a change of these rules. It is later than [`Self::rules_changed_at`] even by a
+    /// slow clock, because replicas recognise an outdated writer by that stamp alone.
     pub fn next_rule_change_time(&self, now: Timestamp) -> Timestamp {
         now.max(Timestamp(self.rules_changed_at().wall().0.saturating_add(1)))
     }
@@ -379,8 +386,8 @@ impl BucketRow {
     }
 }
 
-/// An internal alias that no client can use. Deletions of a bucket are decided under one of its aliases, and it may
-/// have no global one.
+/// An internal alias that no client can use. Deletions of a bucket are decided under one of its
+/// aliases, and it may have no global one.
 pub fn internal_alias(bucket: BucketId) -> String {
     format!("id:{bucket}")
 }
@@ -434,7 +441,8 @@ pub struct AccessKeyRow {
 pub struct KeyRotation {
     #[serde(rename = "s")]
     pub secret: String,
-    /// The replaced secret and its expiry. `None` without an overlap, so that no wrong clock revives it.
+    /// The replaced secret and its expiry. `None` without an overlap, so that no wrong clock
+    /// revives it.
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<(String, Timestamp)>,
 }

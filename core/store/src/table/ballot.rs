@@ -1,5 +1,6 @@
-//! Rows for consensus on the owner of an alias: the state of one CASPaxos acceptor (Rystsov, "CASPaxos: Replicated
-//! State Machines without logs", 2018). Local and never synced: the promise of another node does not bind this one.
+//! Rows for consensus on the owner of an alias: the state of one CASPaxos acceptor (Rystsov,
+//! "CASPaxos: Replicated State Machines without logs", 2018). Local and never synced: the promise
+//! of another node does not bind this one.
 
 use mews_base::id::NodeId;
 use serde::{Deserialize, Serialize};

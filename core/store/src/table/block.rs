@@ -1,4 +1,5 @@
-//! Rows about blocks: the block lists of data, references to blocks, and the number of references on this node.
+//! Rows about blocks: the block lists of data, references to blocks, and the number of references
+//! on this node.
 
 use mews_base::{
     id::{Hash, Position},
@@ -6,7 +7,8 @@ use mews_base::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The value of a row in [`Table::BlockList`](crate::Table::BlockList), keyed by (data id, offset). Immutable.
+/// The value of a row in [`Table::BlockList`](crate::Table::BlockList), keyed by (data id, offset).
+/// Immutable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockListRow {
     #[serde(rename = "h")]
@@ -16,8 +18,8 @@ pub struct BlockListRow {
     pub len: u32,
 }
 
-/// The value of a row in [`Table::BlockRef`](crate::Table::BlockRef), keyed by (block, data id). Dropped wins merges:
-/// a data id, once dropped, never comes back.
+/// The value of a row in [`Table::BlockRef`](crate::Table::BlockRef), keyed by (block, data id).
+/// Dropped wins merges: a data id, once dropped, never comes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BlockRefForm", into = "BlockRefForm")]
 pub enum BlockRefRow {
@@ -68,7 +70,8 @@ impl From<BlockRefRow> for BlockRefForm {
     }
 }
 
-/// The value of a row in [`Table::BlockCount`](crate::Table::BlockCount). Local; kept by the hook of `BlockRef`.
+/// The value of a row in [`Table::BlockCount`](crate::Table::BlockCount). Local; kept by the hook
+/// of `BlockRef`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockCountRow {
     /// Live references. At zero the block is queued to be reaped.
@@ -80,17 +83,20 @@ pub struct BlockCountRow {
     /// The [epoch](crate::snapshots) of the first reference. Missing for epoch 0.
     #[serde(rename = "f", default, skip_serializing_if = "Option::is_none")]
     pub first_epoch: Option<u64>,
-    /// The epoch in which the count reached zero. Missing for epoch 0, and while there are references.
+    /// The epoch in which the count reached zero. Missing for epoch 0, and while there are
+    /// references.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub last_epoch: Option<u64>,
-    /// Two random bytes of the ID of the data whose reference went last. They keep the blocks of one object together in
-    /// the [parked](super::key::parked) range of the queue. Missing while there are references, and after a recount.
+    /// Two random bytes of the ID of the data whose reference went last. They keep the blocks of
+    /// one object together in the [parked](super::key::parked) range of the queue. Missing while
+    /// there are references, and after a recount.
     #[serde(rename = "d", default, skip_serializing_if = "Option::is_none")]
     pub last_data: Option<u16>,
 }
 
-/// The value of a row in [`Table::Fetch`](crate::Table::Fetch), keyed by block. Local. Rewritten each time a block is
-/// found missing or damaged, so that a job that has checked the file before does not remove the new row.
+/// The value of a row in [`Table::Fetch`](crate::Table::Fetch), keyed by block. Local. Rewritten
+/// each time a block is found missing or damaged, so that a job that has checked the file before
+/// does not remove the new row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchRow {
     #[serde(rename = "t")]

@@ -1,8 +1,9 @@
 //! The object rows of conditional writes.
 //!
-//! Two orders apply to these rows. The *place* ([`ObjectRow::write_order`]) decides which row a replica keeps. The *rank*
-//! ([`ObjectRow::rank`]) decides which proposal the next writer must complete. A completion raises only the rank, with a
-//! [`Vote`]. A later place would undo each change of the row since its first write, such as new tags.
+//! Two orders apply to these rows. The *place* ([`ObjectRow::write_order`]) decides which row a
+//! replica keeps. The *rank* ([`ObjectRow::rank`]) decides which proposal the next writer must
+//! complete. A completion raises only the rank, with a [`Vote`]. A later place would undo each
+//! change of the row since its first write, such as new tags.
 
 use mews_base::{
     id::{Hash, VersionId},
@@ -18,8 +19,8 @@ use super::{
 /// How many earlier conditional writes a row remembers. Each takes up to 70 bytes.
 pub const PREDECESSORS_MAX: usize = 7;
 
-/// The *place* (position in the write order) of a conditional write: directly after the version on which its condition
-/// held. So every concurrent write replaces it.
+/// The *place* (position in the write order) of a conditional write: directly after the version on
+/// which its condition held. So every concurrent write replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CasOrder {
     /// The place of that version, or later.
@@ -88,7 +89,8 @@ impl VersionPlace {
     }
 }
 
-/// A conditional write that has taken effect. It tells its retry that it has succeeded, and its rivals that they have lost.
+/// A conditional write that has taken effect. It tells its retry that it has succeeded, and its
+/// rivals that they have lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastWrite {
     #[serde(rename = "v")]
@@ -132,7 +134,8 @@ fn digest_etag(content: &Content) -> u64 {
     digest_bytes(content.meta().map_or(&[], |meta| meta.etag.as_bytes()))
 }
 
-/// Includes the place, because a version becomes current a second time if the next one is deleted by its ID.
+/// Includes the place, because a version becomes current a second time if the next one is deleted
+/// by its ID.
 fn digest_base(base: Option<&ObjectRow>) -> u64 {
     let identify = |row: &ObjectRow| [&row.version.0[..], &row.write_order().to_bytes()].concat();
     digest_bytes(&base.map_or_default(identify))
@@ -141,8 +144,9 @@ fn digest_base(base: Option<&ObjectRow>) -> u64 {
 impl ObjectRow {
     /// The row of a conditional write whose condition holds on `base`.
     ///
-    /// Its place is no older than `oldest`, which must be half of a tombstone's life ago: later than a tombstone that some
-    /// replica has not collected yet, and earlier than every plain write in flight.
+    /// Its place is no older than `oldest`, which must be half of a tombstone's life ago: later
+    /// than a tombstone that some replica has not collected yet, and earlier than every plain write
+    /// in flight.
     pub fn conditional(
         version: VersionId,
         content: Content,
@@ -153,8 +157,9 @@ impl ObjectRow {
         Self { cas_order: Some(CasOrder::new(base, ballot, oldest)), ..Self::new(version, content) }
     }
 
-    /// Gives a conditional write in a bucket with versioning an id directly after that of `base`. So the ids of versions
-    /// have the order of their places: a plain write that replaces this one has a later id, too.
+    /// Gives a conditional write in a bucket with versioning an id directly after that of `base`.
+    /// So the ids of versions have the order of their places: a plain write that replaces this one
+    /// has a later id, too.
     #[must_use]
     pub fn with_id_after(self, base: Option<&Self>) -> Self {
         let Some(CasOrder { after, .. }) = self.cas_order else { return self };
@@ -168,8 +173,8 @@ impl ObjectRow {
         Self { cas_order: self.cas_order.map(|order| CasOrder { request_id, ..order }), ..self }
     }
 
-    /// Lets a conditional write among several replicas remember `base` and its predecessors. This also marks its proposal as
-    /// one that any writer may complete at once.
+    /// Lets a conditional write among several replicas remember `base` and its predecessors. This
+    /// also marks its proposal as one that any writer may complete at once.
     #[must_use]
     pub fn with_base(self, base: Option<&Self>) -> Self {
         let base_digest = Some(digest_base(base));
@@ -185,7 +190,8 @@ impl ObjectRow {
     /// This write, if it is a conditional one that can be recognised, and its predecessors.
     pub fn list_past_writes(&self) -> impl Iterator<Item = PastWrite> {
         let own = self.cas_order.and_then(|order| {
-            // A copy onto itself keeps the order of its source, but is no answer to the base of that source.
+            // A copy onto itself keeps the order of its source, but is no answer to the base of
+            // that source.
             let base_digest = order.base_digest.filter(|_| self.is_conditional());
             order.request_id.or(base_digest)?;
             Some(PastWrite {
@@ -209,7 +215,8 @@ impl ObjectRow {
         let (is_pending, has_rival) = match self.cas_order.and_then(|order| order.base_digest) {
             Some(base) => {
                 let has_rival = past_writes().any(|write| write.base_digest == Some(base));
-                // After a replica has lost its promises, a proposal that outranks its rival may still be completed.
+                // After a replica has lost its promises, a proposal that outranks its rival may
+                // still be completed.
                 let is_outranked = current.is_some_and(|row| row.rank() > self.rank());
                 (digest_base(current) == base, has_rival && is_outranked)
             }
@@ -226,13 +233,15 @@ impl ObjectRow {
         }
     }
 
-    /// Whether a completion of this proposal keeps its place. Otherwise, only its writer may complete it until that has ended.
+    /// Whether a completion of this proposal keeps its place. Otherwise, only its writer may
+    /// complete it until that has ended.
     pub fn is_completed_by_vote(&self) -> bool {
         let changes_lock = self.lock.is_some_and(|lock| lock.ballot.is_some());
         !changes_lock && self.cas_order.is_some_and(|order| order.base_digest.is_some())
     }
 
-    /// The position of the row among the proposals for its key: its place, unless it has a later vote.
+    /// The position of the row among the proposals for its key: its place, unless it has a later
+    /// vote.
     pub fn rank(&self) -> WriteOrder {
         let place = self.write_order();
         self.vote.map_or(place, |vote| place.max(vote.rank()))
@@ -260,8 +269,8 @@ impl ObjectRow {
         Self { attrs, slot, lock, written_at, date, promoted, ..row }
     }
 
-    /// The tombstone that replaces `base`, the last version of an object in a bucket with versioning, after its deletion
-    /// by id.
+    /// The tombstone that replaces `base`, the last version of an object in a bucket with
+    /// versioning, after its deletion by id.
     pub fn final_tombstone(base: Option<&Self>, ballot: VersionId, oldest: Timestamp) -> Self {
         let row = Self::conditional(ballot, Content::Deleted, base, ballot, oldest);
         Self {
@@ -270,12 +279,14 @@ impl ObjectRow {
         }
     }
 
-    /// Whether this tombstone replaces an object's last version. It is no version itself, and deletes only that one.
+    /// Whether this tombstone replaces an object's last version. It is no version itself, and
+    /// deletes only that one.
     pub fn is_final_tombstone(&self) -> bool {
         self.cas_order.is_some_and(|order| order.deletes_last_version)
     }
 
-    /// Whether this is an older version that is current again, because the one after it was deleted.
+    /// Whether this is an older version that is current again, because the one after it was
+    /// deleted.
     pub fn is_restored(&self) -> bool {
         self.cas_order.is_some_and(|order| self.version < order.after)
     }
@@ -286,7 +297,8 @@ impl ObjectRow {
         self.promoted.is_some() || self.is_restored()
     }
 
-    /// Records the request of a conditional write that a single replica has checked. No other write comes in between.
+    /// Records the request of a conditional write that a single replica has checked. No other write
+    /// comes in between.
     #[must_use]
     pub fn with_local_request_id(self, request: Option<u64>) -> Self {
         let after = self.write_order().at;

@@ -16,7 +16,8 @@ pub struct NotificationRule {
     /// The ARN of the webhook.
     #[serde(rename = "a")]
     pub arn: String,
-    /// Names of events, such as `s3:ObjectCreated:Put`. One with `*` at its end stands for all that begin like it.
+    /// Names of events, such as `s3:ObjectCreated:Put`. One with `*` at its end stands for all that
+    /// begin like it.
     #[serde(rename = "e")]
     pub events: Vec<String>,
     /// The prefix of the keys that the rule matches.
@@ -38,8 +39,8 @@ pub enum Destination {
     Function,
 }
 
-/// The value of a row in [`Table::Event`](crate::Table::Event), keyed by [`key::event`](super::key::event). Local to
-/// each replica of the object.
+/// The value of a row in [`Table::Event`](crate::Table::Event), keyed by
+/// [`key::event`](super::key::event). Local to each replica of the object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventRow {
     /// Without the leading `s3:`.

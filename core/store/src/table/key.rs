@@ -1,5 +1,5 @@
-//! Row keys. Every sharded row begins with its ring position, so that a partition is a range. Rows that change together
-//! are adjacent.
+//! Row keys. Every sharded row begins with its ring position, so that a partition is a range. Rows
+//! that change together are adjacent.
 
 use mews_base::{
     id::{BucketId, Hash, Position, VersionId},
@@ -42,7 +42,8 @@ pub fn position_of(row_key: &[u8]) -> Option<Position> {
     row_key.first_chunk().map(|bytes| Position(u16::from_be_bytes(*bytes)))
 }
 
-/// The share of a table before this key, in thousandths. Keys begin with bits of a hash, which are evenly distributed.
+/// The share of a table before this key, in thousandths. Keys begin with bits of a hash, which are
+/// evenly distributed.
 pub fn thousandths_before(row_key: &[u8]) -> u16 {
     let byte = |index: usize| u32::from(row_key.get(index).copied().unwrap_or(0));
     u16::try_from((((byte(0) << 8) | byte(1)) * 1000) >> 16).expect("less than 1000")
@@ -70,7 +71,8 @@ pub fn strip_shard_prefix(row_key: &[u8]) -> Option<&[u8]> {
     row_key.get(SHARD_PREFIX_LEN..)
 }
 
-/// The shard in the key of an object or an upload. That of a version has [`Position::VERSIONS_FLAG`].
+/// The shard in the key of an object or an upload. That of a version has
+/// [`Position::VERSIONS_FLAG`].
 pub fn parse_shard(row_key: &[u8]) -> Option<u16> {
     row_key.get(SHARD_OFFSET..SHARD_PREFIX_LEN)?.try_into().ok().map(u16::from_be_bytes)
 }
@@ -108,8 +110,8 @@ pub fn parse_object_key(row_key: &[u8]) -> &[u8] {
 }
 
 /// `Object`, for one of the versions that a bucket with versioning keeps: the shard's prefix with
-/// [`Position::VERSIONS_FLAG`], the S3 key with an end mark, and the inverted version id, so that the newest version comes
-/// first. The null version has [`NULL_VERSION`] instead.
+/// [`Position::VERSIONS_FLAG`], the S3 key with an end mark, and the inverted version id, so that
+/// the newest version comes first. The null version has [`NULL_VERSION`] instead.
 ///
 /// `row_key` is the key of the object row.
 pub fn version(row_key: &[u8], id: Option<VersionId>) -> Vec<u8> {
@@ -161,7 +163,8 @@ pub fn inline(position: Position, version: VersionId) -> Vec<u8> {
     concat_parts(&[&position.0.to_be_bytes(), &version.0])
 }
 
-/// `Upload`: the shard's prefix, the S3 key with an end mark, then the upload id. Sorts by (key, id).
+/// `Upload`: the shard's prefix, the S3 key with an end mark, then the upload id. Sorts by (key,
+/// id).
 pub fn upload(bucket: BucketId, shard: u16, key: &[u8], upload: VersionId) -> Vec<u8> {
     concat_parts(&[&shard_prefix(bucket, shard), &escape(key), &upload.0])
 }
@@ -217,7 +220,8 @@ pub fn parse_intent(row_key: &[u8]) -> Option<(Position, VersionId)> {
     Some((position_of(row_key)?, VersionId::from_slice(row_key.get(2..)?)?))
 }
 
-/// The key of the intent that a row of `BlockList`, `Part` or `Manifest` belongs to. The row's key begins with it.
+/// The key of the intent that a row of `BlockList`, `Part` or `Manifest` belongs to. The row's key
+/// begins with it.
 pub fn intent_of(row_key: &[u8]) -> Option<&[u8]> {
     row_key.get(..18)
 }
@@ -254,8 +258,9 @@ pub fn block_count(block: Hash) -> Vec<u8> {
     block.0.to_vec()
 }
 
-/// `Event` and `Delivered`: the webhook, a zero, the version that the event is about, and a hash of the key of its row.
-/// The same event has the same key on every node, and however often it is reported.
+/// `Event` and `Delivered`: the webhook, a zero, the version that the event is about, and a hash of
+/// the key of its row. The same event has the same key on every node, and however often it is
+/// reported.
 pub fn event(webhook: &str, version: VersionId, row_key: &[u8]) -> Vec<u8> {
     let hash = blake3::hash(row_key);
     concat_parts(&[webhook.as_bytes(), &[0], &version.0, &hash.as_bytes()[..8]])
@@ -277,15 +282,15 @@ pub fn queue(due: Timestamp, job: &blake3::Hash) -> Vec<u8> {
     concat_parts(&[&due.0.to_be_bytes(), &job.as_bytes()[..8]])
 }
 
-/// Entries of `Queue` with this due time or a later one are never due. Up to [`PARKED_FROM`], they are the blocks of the
-/// trash.
+/// Entries of `Queue` with this due time or a later one are never due. Up to [`PARKED_FROM`], they
+/// are the blocks of the trash.
 pub const TRASHED_FROM: Timestamp = Timestamp(1 << 62);
 
 /// Entries of `Queue` with this due time or a later one are the blocks that daily snapshots hold.
 pub const PARKED_FROM: Timestamp = Timestamp(1 << 63);
 
-/// `Queue`, for a parked or trashed block: two bytes of its last data replace the beginning of the job's hash. So the blocks of one
-/// object are neighbours, also among the drops of one millisecond.
+/// `Queue`, for a parked or trashed block: two bytes of its last data replace the beginning of the
+/// job's hash. So the blocks of one object are neighbours, also among the drops of one millisecond.
 pub fn parked(due: Timestamp, last_data: u16, job: &blake3::Hash) -> Vec<u8> {
     concat_parts(&[&due.0.to_be_bytes(), &last_data.to_be_bytes(), &job.as_bytes()[2..8]])
 }
@@ -380,7 +385,8 @@ pub fn published_range() -> RowRange {
     prefix_range(MetaPrefix::Published.bytes().to_vec())
 }
 
-/// The prefix of the keys in [`Table::Meta`] for which blocks are held: one for each snapshot of the metadata.
+/// The prefix of the keys in [`Table::Meta`] for which blocks are held: one for each snapshot of
+/// the metadata.
 pub const SNAPSHOT_PREFIX: &[u8] = MetaPrefix::Snapshot.bytes();
 
 pub fn snapshot(at: Timestamp) -> Vec<u8> {
@@ -397,7 +403,8 @@ pub fn daily_snapshot(at: Timestamp) -> Vec<u8> {
     concat_parts(&[&snapshot(at), b"/daily"])
 }
 
-/// The time of a snapshot, and whether it is outside the usual rotation: daily, or from before an upgrade.
+/// The time of a snapshot, and whether it is outside the usual rotation: daily, or from before an
+/// upgrade.
 pub fn parse_snapshot(row_key: &[u8]) -> Option<(Timestamp, bool)> {
     let (at, suffix) = row_key.strip_prefix(SNAPSHOT_PREFIX)?.split_first_chunk()?;
     Some((Timestamp(u64::from_be_bytes(*at)), !suffix.is_empty()))

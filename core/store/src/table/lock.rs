@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 /// The lock of a version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {
-    /// The ballot under which the last change was agreed on; the greatest wins. At first, the ID of the version. `None` in
-    /// object rows, which do not have the present lock.
+    /// The ballot under which the last change was agreed on; the greatest wins. At first, the ID of
+    /// the version. `None` in object rows, which do not have the present lock.
     #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
     pub ballot: Option<VersionId>,
     #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
@@ -45,7 +45,8 @@ pub struct ObjectLock {
     pub default: Option<DefaultRetention>,
 }
 
-/// The retention of new versions in a bucket with object lock, unless their writers set another one.
+/// The retention of new versions in a bucket with object lock, unless their writers set another
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DefaultRetention {
     #[serde(rename = "m")]

@@ -1,7 +1,8 @@
 //! Merges of rows: commutative, associative and idempotent for every schema.
 //!
-//! Some rows can only be equal (immutable rows, rows under one unique id). If they differ after all, the greater
-//! encoding wins, so that even a bug elsewhere cannot make replicas disagree for ever.
+//! Some rows can only be equal (immutable rows, rows under one unique id). If they differ after
+//! all, the greater encoding wins, so that even a bug elsewhere cannot make replicas disagree for
+//! ever.
 
 use std::collections::BTreeMap;
 
@@ -287,8 +288,8 @@ pub struct Merged<R> {
     pub incoming: R,
     /// The result of the merge, to be stored.
     pub after: R,
-    /// The bytes to store; `None` if they are stored already. If one side wins as a whole, its bytes are kept, so that
-    /// replicas have the same bytes. Only a real mixture is encoded anew.
+    /// The bytes to store; `None` if they are stored already. If one side wins as a whole, its
+    /// bytes are kept, so that replicas have the same bytes. Only a real mixture is encoded anew.
     pub bytes_to_write: Option<Vec<u8>>,
 }
 
@@ -319,7 +320,8 @@ pub fn merge_with_stored<R: Row>(
     Ok(Merged { before: Some(old), incoming: new, after, bytes_to_write })
 }
 
-/// Merges two encoded rows of a table by its schema. Local tables have no merge: the greater encoding wins.
+/// Merges two encoded rows of a table by its schema. Local tables have no merge: the greater
+/// encoding wins.
 pub fn merge_encoded(table: Table, a: Vec<u8>, b: Vec<u8>) -> Result<Vec<u8>, StoreError> {
     fn merge_as<R: Row>(a: Vec<u8>, b: &[u8]) -> Result<Vec<u8>, StoreError> {
         let merged: Merged<R> = merge_with_stored(Some(&a), b)?;
@@ -374,9 +376,9 @@ fn merge_pairs(table: Table, a: Rows, b: Rows) -> Result<Rows, StoreError> {
     Ok(rows.into_iter().collect())
 }
 
-/// Merges two replicas' answers to `read`, row by row. Pages cut short by their limit are complete only up to the end
-/// of the shorter one, so the merged page has at most `limit` rows. Not for listings,
-/// which lack tombstones: `quorum::list_bucket` merges those.
+/// Merges two replicas' answers to `read`, row by row. Pages cut short by their limit are complete
+/// only up to the end of the shorter one, so the merged page has at most `limit` rows. Not for
+/// listings, which lack tombstones: `quorum::list_bucket` merges those.
 pub fn answers(read: &Read, a: Answer, b: Answer) -> Result<Answer, StoreError> {
     match (read, a, b) {
         (Read::Get(keys), Answer::Values(a), Answer::Values(b)) => {
@@ -402,8 +404,8 @@ pub fn answers(read: &Read, a: Answer, b: Answer) -> Result<Answer, StoreError> 
     }
 }
 
-/// Merges two replicas' versions of an object. Payload and blocks belong to the version that wins, not to the latest
-/// attributes. Of one version, each replica may have blocks that the other lacks.
+/// Merges two replicas' versions of an object. Payload and blocks belong to the version that wins,
+/// not to the latest attributes. Of one version, each replica may have blocks that the other lacks.
 fn merge_object_replies(a: ObjectReply, b: ObjectReply) -> Result<ObjectReply, StoreError> {
     let row = merge_encoded(Table::Object, a.row.clone(), b.row.clone())?;
     let (ours, theirs) = if a.row == b.row {

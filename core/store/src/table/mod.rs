@@ -1,8 +1,9 @@
 //! The data model: row schemas with their merges, and the encoding of rows and keys.
 //!
-//! Every row is a CRDT: merging is commutative, associative and idempotent. So replicas that have seen the same rows
-//! agree, in whatever order these arrived. A row is encoded as a version byte and CBOR. Replicas keep stored bytes as
-//! they are, and re-encode only rows that a merge has changed.
+//! Every row is a CRDT: merging is commutative, associative and idempotent. So replicas that have
+//! seen the same rows agree, in whatever order these arrived. A row is encoded as a version byte
+//! and CBOR. Replicas keep stored bytes as they are, and re-encode only rows that a merge has
+//! changed.
 
 pub mod access;
 pub mod ballot;
@@ -34,7 +35,8 @@ use serde_bytes::ByteBuf;
 
 use crate::{Encoded, StoreError, Table};
 
-/// The first byte of every encoded row. A later format takes the next number, and old ones stay readable for ever.
+/// The first byte of every encoded row. A later format takes the next number, and old ones stay
+/// readable for ever.
 pub const ROW_VERSION: u8 = 1;
 
 /// Encodes a row: version byte, then CBOR.
@@ -46,8 +48,8 @@ pub fn encode<T: Serialize>(row: &T) -> Vec<u8> {
     bytes
 }
 
-/// A type of row. [`impl_decode`](crate::impl_decode) gives it one decoder that is not generic: a generic one would be
-/// compiled again in each crate that calls it.
+/// A type of row. [`impl_decode`](crate::impl_decode) gives it one decoder that is not generic: a
+/// generic one would be compiled again in each crate that calls it.
 pub trait Decode: Sized {
     fn decode_row(table: Table, bytes: &[u8]) -> Result<Self, StoreError>;
 }
@@ -95,7 +97,8 @@ pub fn deserialize_row<T: DeserializeOwned>(table: Table, bytes: &[u8]) -> Resul
              used by a newer Mews?"
         )));
     }
-    // Only names of fields and variants need the buffer. The default one has 4 KiB, which would be cleared for each row.
+    // Only names of fields and variants need the buffer. The default one has 4 KiB, which would be
+    // cleared for each row.
     let row = ciborium::de::from_reader_with_buffer(&mut body, &mut [0; 256]);
     let row = row.map_err(|error| damaged(error.to_string()))?;
     if body.is_empty() {
@@ -113,8 +116,8 @@ pub fn decode_optional<T: Decode>(
     value.map(|value| decode(table, value)).transpose()
 }
 
-/// The value of a row in [`Table::Counter`], keyed by bucket id. Local; kept by the hooks of `Object`, `Upload` and
-/// `Part`.
+/// The value of a row in [`Table::Counter`], keyed by bucket id. Local; kept by the hooks of
+/// `Object`, `Upload` and `Part`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CounterRow {
     /// Live objects.

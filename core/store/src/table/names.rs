@@ -1,5 +1,6 @@
-//! All keys and key prefixes of [`Table::Meta`](crate::Table::Meta), and those of the cluster's rows in
-//! [`Table::Setting`](crate::Table::Setting). Existing databases have them, so none may change.
+//! All keys and key prefixes of [`Table::Meta`](crate::Table::Meta), and those of the cluster's
+//! rows in [`Table::Setting`](crate::Table::Setting). Existing databases have them, so none may
+//! change.
 
 macro_rules! key_table {
     ($(#[$doc:meta])* $table:ident { $($(#[$about:meta])* $name:ident = $text:literal,)+ }) => {
@@ -177,7 +178,8 @@ key_table! {
         Repaired = "repaired/",
         /// The items that the last run of a repair has left, by its name.
         Unrepaired = "unrepaired/",
-        /// The order and the findings of the last search for unclaimed data, by the name of its repair.
+        /// The order and the findings of the last search for unclaimed data, by the name of its
+        /// repair.
         Unclaimed = "unclaimed/",
         /// All kept data and its pins.
         Kept = "kept/",
@@ -203,7 +205,8 @@ key_table! {
 }
 
 key_table! {
-    /// The prefix of the names of the cluster's settings of one kind. A bucket's settings are under its own ID.
+    /// The prefix of the names of the cluster's settings of one kind. A bucket's settings are under
+    /// its own ID.
     SettingPrefix {
         /// An ACME account, by the URL of the authority's directory.
         Account = "tls/account/",

@@ -1,4 +1,5 @@
-//! Object rows: the current version of a key. The last writer wins: the row with the greatest [`WriteOrder`].
+//! Object rows: the current version of a key. The last writer wins: the row with the greatest
+//! [`WriteOrder`].
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,8 @@ use crate::{Encoded, StoreError, Table};
 
 /// The value of a row in [`Table::Object`].
 ///
-/// Its size does not depend on the object's: payload, block list and part list are rows of their own.
+/// Its size does not depend on the object's: payload, block list and part list are rows of their
+/// own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectRow {
     /// Its version id, which includes the time of the write.
@@ -26,7 +28,8 @@ pub struct ObjectRow {
     pub version: VersionId,
     #[serde(rename = "c")]
     pub content: Content,
-    /// Only in a copy of an object onto itself: the version that it replaces. See [`ObjectRow::write_order`].
+    /// Only in a copy of an object onto itself: the version that it replaces. See
+    /// [`ObjectRow::write_order`].
     #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
     pub copy_source: Option<VersionId>,
     /// Only in a conditional write among several replicas, and in copies of it onto itself.
@@ -45,13 +48,16 @@ pub struct ObjectRow {
     /// When the version was written, if its id has another time. See [`ObjectRow::with_id_after`].
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
     pub written_at: Option<Stamp>,
-    /// The time of the write, if its stamp had to follow one from a clock that was far ahead. It orders nothing.
+    /// The time of the write, if its stamp had to follow one from a clock that was far ahead. It
+    /// orders nothing.
     #[serde(rename = "d", default, skip_serializing_if = "Option::is_none")]
     pub date: Option<Timestamp>,
-    /// Set if the proposal of this row, or of one that it has replaced, was completed under a later ballot.
+    /// Set if the proposal of this row, or of one that it has replaced, was completed under a later
+    /// ballot.
     #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
     pub vote: Option<Vote>,
-    /// Only in a conditional write: the conditional writes that have led to it without a gap, the latest first.
+    /// Only in a conditional write: the conditional writes that have led to it without a gap, the
+    /// latest first.
     #[serde(rename = "h", default, skip_serializing_if = "Vec::is_empty")]
     pub predecessors: Vec<PastWrite>,
     /// Only in an object row that a promotion has written. See [`ObjectRow::promotion`].
@@ -62,7 +68,8 @@ pub struct ObjectRow {
 /// The kind of version row that keeps a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum VersionSlot {
-    /// The null version, written while versioning was suspended, or before it was enabled. There is one at most.
+    /// The null version, written while versioning was suspended, or before it was enabled. There is
+    /// one at most.
     #[serde(rename = "n")]
     Null,
     /// A version with an id.
@@ -70,10 +77,11 @@ pub enum VersionSlot {
     Id,
 }
 
-/// The parts of an object that can change while its version stays. Each is a register, so that concurrent changes of
-/// two of them are both kept.
+/// The parts of an object that can change while its version stays. Each is a register, so that
+/// concurrent changes of two of them are both kept.
 ///
-/// Code that must handle every attribute takes this type apart without `..`, so that a new attribute does not compile there.
+/// Code that must handle every attribute takes this type apart without `..`, so that a new
+/// attribute does not compile there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MutableAttrs {
     #[serde(rename = "t", default, skip_serializing_if = "Lww::is_unset")]
@@ -130,13 +138,15 @@ impl MutableAttrs {
 /// The *place* of a row in the order of a key's writes. The greatest place wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteOrder {
-    /// Whether the row keeps a version that only a quorum of the replicas can delete ([`Lock::ballot`]). So the tombstone
-    /// of a node that does not know of the bucket's object lock never wins.
+    /// Whether the row keeps a version that only a quorum of the replicas can delete
+    /// ([`Lock::ballot`]). So the tombstone of a node that does not know of the bucket's object
+    /// lock never wins.
     is_protected: bool,
     pub(super) at: VersionId,
     /// The ballot of a conditional write. `None` is less than any.
     ballot: Option<VersionId>,
-    /// The version of a copy onto itself, or the ballot of the last change of the lock. `None` is less than any.
+    /// The version of a copy onto itself, or the ballot of the last change of the lock. `None` is
+    /// less than any.
     revision: Option<VersionId>,
 }
 
@@ -188,8 +198,9 @@ impl ObjectRow {
         }
     }
 
-    /// The row of a copy of `source` onto itself, with the attributes of `source`. Its place is directly after that of
-    /// `source`. So it never replaces a write unknown to the copy, because every such write is later than `source`.
+    /// The row of a copy of `source` onto itself, with the attributes of `source`. Its place is
+    /// directly after that of `source`. So it never replaces a write unknown to the copy, because
+    /// every such write is later than `source`.
     pub fn self_copy(source: &Self, version: VersionId, content: Content) -> Self {
         let Self { cas_order, ref attrs, slot, .. } = *source;
         let copy_source = Some(source.write_order().at);
@@ -209,9 +220,9 @@ impl ObjectRow {
         }
     }
 
-    /// The row that keeps this version beside the object row, and its key. `is_versioned` says whether a bucket with
-    /// versioning has replaced a row without a [`VersionSlot`]: that one was its null version. `None` if the version is lost
-    /// when another one replaces it.
+    /// The row that keeps this version beside the object row, and its key. `is_versioned` says
+    /// whether a bucket with versioning has replaced a row without a [`VersionSlot`]: that one was
+    /// its null version. `None` if the version is lost when another one replaces it.
     pub fn to_version_row(&self, row_key: &[u8], is_versioned: bool) -> Option<(Vec<u8>, Self)> {
         if key::is_version(row_key) || self.is_final_tombstone() {
             return None;
@@ -260,14 +271,14 @@ impl ObjectRow {
         self.date.unwrap_or(self.stamped_at())
     }
 
-    /// When the version was written, by its stamp. Tombstones age by their stamps too, so this tells whether one that has
-    /// replaced the row may be collected by now.
+    /// When the version was written, by its stamp. Tombstones age by their stamps too, so this
+    /// tells whether one that has replaced the row may be collected by now.
     pub fn stamped_at(&self) -> Timestamp {
         self.written_at.unwrap_or(self.version.stamp()).wall()
     }
 
-    /// When the row was written. An ordinary write with a later stamp replaces it. An older version that is current again
-    /// has the place of the one that it followed.
+    /// When the row was written. An ordinary write with a later stamp replaces it. An older version
+    /// that is current again has the place of the one that it followed.
     pub fn stamp(&self) -> Stamp {
         self.write_order()
             .stamp()
@@ -296,8 +307,9 @@ impl ObjectRow {
         self.stamp().max(attrs.changed_at()).max(locked)
     }
 
-    /// Orders the versions of an object. That is their ID, except for a conditional write or a copy from before versioning:
-    /// its place is earlier, so a version with an earlier ID may have replaced it.
+    /// Orders the versions of an object. That is their ID, except for a conditional write or a copy
+    /// from before versioning: its place is earlier, so a version with an earlier ID may have
+    /// replaced it.
     pub fn version_rank(&self) -> VersionId {
         if self.slot == Some(VersionSlot::Id) || self.written_at.is_some() {
             return self.version;
@@ -320,7 +332,8 @@ pub enum Content {
     /// A tombstone.
     #[serde(rename = "d")]
     Deleted,
-    /// A delete marker among the versions of an object. The object row has [`Content::Deleted`] in its place.
+    /// A delete marker among the versions of an object. The object row has [`Content::Deleted`] in
+    /// its place.
     #[serde(rename = "m")]
     Marker,
     /// Bytes in a row of [`Table::Inline`].
@@ -376,11 +389,12 @@ pub enum SseKey {
 /// Where an object's blocks are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockListRef {
-    /// The id of the block list. Not the row's version: a writer that finds a newer row takes a new version and keeps
-    /// its blocks.
+    /// The id of the block list. Not the row's version: a writer that finds a newer row takes a new
+    /// version and keeps its blocks.
     #[serde(rename = "d")]
     pub data: VersionId,
-    /// Length in bytes of the longest block. The block that holds an offset begins less than this before it.
+    /// Length in bytes of the longest block. The block that holds an offset begins less than this
+    /// before it.
     #[serde(rename = "m")]
     pub block_max: u32,
 }
@@ -397,8 +411,8 @@ pub struct ManifestRef {
     /// The offset in the object at which each page of the manifest begins.
     #[serde(rename = "o")]
     pub pages: Vec<u64>,
-    /// The version made by the completion that wrote the manifest, as its pages say. `None` in rows of earlier
-    /// releases.
+    /// The version made by the completion that wrote the manifest, as its pages say. `None` in rows
+    /// of earlier releases.
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     pub completion: Option<VersionId>,
     /// Whether the keys of the pages end with the completion, so that no other one replaces them.
@@ -421,7 +435,8 @@ impl ManifestRef {
         (0..).take(self.pages.len()).map(move |page| self.page_key(position, page))
     }
 
-    /// Records the completion that writes these pages, here and in them. Returns the encoded pages with their keys.
+    /// Records the completion that writes these pages, here and in them. Returns the encoded pages
+    /// with their keys.
     pub fn mark_completion(
         &mut self,
         position: Position,
@@ -455,13 +470,15 @@ impl Content {
     }
 }
 
-/// Whether an encoded row is an object or a delete marker, and not a tombstone. Decodes only the content's kind.
+/// Whether an encoded row is an object or a delete marker, and not a tombstone. Decodes only the
+/// content's kind.
 ///
 /// # Errors
 /// [`StoreError::Damaged`] if the row does not decode.
 pub fn is_live(value: impl Encoded) -> Result<bool, StoreError> {
     let encoded = value.as_stored().require(Table::Object)?;
-    // Nearly all rows begin with their version and content, encoded like this. Listings look at each row.
+    // Nearly all rows begin with their version and content, encoded like this. Listings look at
+    // each row.
     if let [super::ROW_VERSION, 0xa0..=0xb7, 0x61, b'v', 0x50, rest @ ..] = encoded {
         match rest.get(size_of::<VersionId>()..) {
             Some([0x61, b'c', 0xa1, ..]) => return Ok(true),
@@ -481,8 +498,8 @@ struct LivenessRow {
 
 crate::impl_decode!(LivenessRow);
 
-/// Whether the content is live. A variant without fields is encoded as its name, the others as a map with it as the
-/// key.
+/// Whether the content is live. A variant without fields is encoded as its name, the others as a
+/// map with it as the key.
 struct Liveness(bool);
 
 impl<'de> Deserialize<'de> for Liveness {

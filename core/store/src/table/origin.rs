@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::names::MetaKey;
 
-/// The key of the [`OriginRow`] in [`Table::Meta`](crate::Table::Meta). A new database has none until its first sync.
+/// The key of the [`OriginRow`] in [`Table::Meta`](crate::Table::Meta). A new database has none
+/// until its first sync.
 pub const ORIGIN_KEY: &[u8] = MetaKey::Origin.bytes();
 
 /// Snapshots keep this row, so a restored database knows whether it is still in its cluster.
@@ -14,7 +15,8 @@ pub struct OriginRow {
     /// `None` if the database is from a release that has not recorded it.
     #[serde(rename = "c", default)]
     pub cluster: Option<ClusterId>,
-    /// Since when the database has rows that this cluster may never have had. `None` once the other nodes have fetched them.
+    /// Since when the database has rows that this cluster may never have had. `None` once the other
+    /// nodes have fetched them.
     #[serde(rename = "f", default)]
     pub foreign_since: Option<Timestamp>,
 }

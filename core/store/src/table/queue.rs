@@ -1,5 +1,5 @@
-//! The local queue. Hooks add jobs in the transaction that makes them necessary, so that a crash cannot lose them. A
-//! job may run twice; each is idempotent.
+//! The local queue. Hooks add jobs in the transaction that makes them necessary, so that a crash
+//! cannot lose them. A job may run twice; each is idempotent.
 
 use mews_base::{
     id::{Hash, NodeId, Position, VersionId},
@@ -18,7 +18,8 @@ pub fn to_waiting_key(due: Timestamp, block: Hash, last_data: Option<u16>) -> Ve
     }
 }
 
-/// A queued job: the value of a row in [`Table::Queue`](crate::Table::Queue), keyed by (due time, hash of the job).
+/// A queued job: the value of a row in [`Table::Queue`](crate::Table::Queue), keyed by (due time,
+/// hash of the job).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueItem {
     /// Drop the references and the block list of a piece of data.
@@ -29,8 +30,8 @@ pub enum QueueItem {
         position: Position,
         #[serde(rename = "d")]
         data: VersionId,
-        /// The key of an object row that may have come to refer to the data again. Then the data is kept. See
-        /// [`Guard::Newest`](crate::Guard::Newest).
+        /// The key of an object row that may have come to refer to the data again. Then the data is
+        /// kept. See [`Guard::Newest`](crate::Guard::Newest).
         #[serde(
             rename = "o",
             with = "serde_bytes",
@@ -47,7 +48,8 @@ pub enum QueueItem {
         position: Position,
         #[serde(rename = "u")]
         upload: VersionId,
-        /// The key of an object row that may have come to refer to the upload again. Then it is kept.
+        /// The key of an object row that may have come to refer to the upload again. Then it is
+        /// kept.
         #[serde(
             rename = "o",
             with = "serde_bytes",
@@ -55,7 +57,8 @@ pub enum QueueItem {
             skip_serializing_if = "Option::is_none"
         )]
         unless: Option<Vec<u8>>,
-        /// The key of the object that an aborted upload was to create. `None` in rows of earlier releases.
+        /// The key of the object that an aborted upload was to create. `None` in rows of earlier
+        /// releases.
         #[serde(
             rename = "a",
             with = "serde_bytes",
@@ -112,9 +115,9 @@ pub enum QueueItem {
         #[serde(rename = "h")]
         block: Hash,
     },
-    /// Verify a block's file, and fetch the block from another node if it is missing or damaged. Due at once. Kept in a
-    /// table of its own, [`Table::Fetch`](crate::Table::Fetch), so that deletes do not wait behind terabytes of
-    /// fetches.
+    /// Verify a block's file, and fetch the block from another node if it is missing or damaged.
+    /// Due at once. Kept in a table of its own, [`Table::Fetch`](crate::Table::Fetch), so that
+    /// deletes do not wait behind terabytes of fetches.
     #[serde(rename = "fetch")]
     Fetch {
         #[serde(rename = "h")]

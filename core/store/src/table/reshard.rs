@@ -1,4 +1,5 @@
-//! Resharding: the move of a bucket's index to more shards, in the order of its keys. A bucket moves once at most.
+//! Resharding: the move of a bucket's index to more shards, in the order of its keys. A bucket
+//! moves once at most.
 
 use std::ops::Range;
 
@@ -11,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::names::MetaPrefix;
 use super::{access::BucketRow, key};
 
-/// The beginning of the keys in [`Table::Meta`](crate::Table::Meta) that name the buckets with an unfinished move.
+/// The beginning of the keys in [`Table::Meta`](crate::Table::Meta) that name the buckets with an
+/// unfinished move.
 pub const UNFINISHED_PREFIX: &[u8] = MetaPrefix::Reshard.bytes();
 
 pub fn unfinished_key(bucket: BucketId) -> Vec<u8> {
@@ -44,7 +46,8 @@ impl KeyBound {
 /// The progress of a move. Each field only grows, and `frozen >= copied >= moved >= cleaned`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reshard {
-    /// When the move began. It counts as a change of the bucket's rules, so replicas refuse writers that have missed it.
+    /// When the move began. It counts as a change of the bucket's rules, so replicas refuse writers
+    /// that have missed it.
     #[serde(rename = "t")]
     pub since: Stamp,
     /// The number of the first new shard. No new shard has the position of an old one.
@@ -62,8 +65,8 @@ pub struct Reshard {
     /// The new shards have all rows of these keys. Listings read them there.
     #[serde(rename = "c")]
     pub copied: KeyBound,
-    /// Requests for these keys use the new shards. It grows once a majority knows `copied`, so no listing misses their
-    /// writes.
+    /// Requests for these keys use the new shards. It grows once a majority knows `copied`, so no
+    /// listing misses their writes.
     #[serde(rename = "m")]
     pub moved: KeyBound,
     /// The keys whose old rows are deleted next, and a time by which they had moved.
@@ -133,8 +136,8 @@ impl BucketRow {
         self.reshard.as_deref().filter(|reshard| reshard.moved != KeyBound::All)
     }
 
-    /// Whether a row of an object, version or upload is in use: it is neither an old row of a frozen key, nor the copy
-    /// for a key that has not moved yet.
+    /// Whether a row of an object, version or upload is in use: it is neither an old row of a
+    /// frozen key, nor the copy for a key that has not moved yet.
     pub fn is_active_shard(&self, shard: u16, key: &[u8]) -> bool {
         match &self.reshard {
             None => true,

@@ -1,7 +1,9 @@
-//! Reads object rows without serde: the fields that a listing shows or that lead to the payload, and whole plain rows.
+//! Reads object rows without serde: the fields that a listing shows or that lead to the payload,
+//! and whole plain rows.
 //!
-//! A page has a thousand rows, and decoding them whole took a quarter of its time. Property tests hold this to the same
-//! results as the decoder of [`ObjectRow`]. The permissions of access keys are read in the same way.
+//! A page has a thousand rows, and decoding them whole took a quarter of its time. Property tests
+//! hold this to the same results as the decoder of [`ObjectRow`]. The permissions of access keys
+//! are read in the same way.
 
 use mews_base::{
     checksum::{Checksum, ChecksumKind},
@@ -78,8 +80,8 @@ impl<'a> ObjectSummary<'a> {
         Some(content?.map(|summary| Self { version, last_modified, ..summary }))
     }
 
-    /// A variant without fields is its name. The others are a map from their name to their fields, of which the first
-    /// is the `Meta`.
+    /// A variant without fields is its name. The others are a map from their name to their fields,
+    /// of which the first is the `Meta`.
     fn read_content(cbor: &mut CborReader<'a>) -> Option<Option<Self>> {
         if cbor.peek_type()? == TEXT {
             return cbor.skip_item().map(|_| None);
@@ -109,14 +111,16 @@ impl<'a> ObjectSummary<'a> {
     }
 }
 
-/// Serde takes a tenth of the time of a small GET, so the usual row of a small object is read directly.
+/// Serde takes a tenth of the time of a small GET, so the usual row of a small object is read
+/// directly.
 impl Decode for ObjectRow {
     fn decode_row(table: Table, encoded: &[u8]) -> Result<Self, StoreError> {
         read_plain_row(encoded).map_or_else(|| deserialize_row(table, encoded), Ok)
     }
 }
 
-/// An inline object without optional fields, except for headers and checksum. `None` for any other row.
+/// An inline object without optional fields, except for headers and checksum. `None` for any other
+/// row.
 fn read_plain_row(encoded: &[u8]) -> Option<ObjectRow> {
     // A map of two fields: the version, and the content's variant.
     let rest = encoded.strip_prefix(&[ROW_VERSION, 0xa2, 0x61, b'v', 0x50])?;
@@ -202,7 +206,8 @@ const ARRAY: u8 = 4;
 const MAP: u8 = 5;
 const TAG: u8 = 6;
 
-/// The unread rest of CBOR with definite lengths, as all rows have. Methods return `None` for anything else.
+/// The unread rest of CBOR with definite lengths, as all rows have. Methods return `None` for
+/// anything else.
 ///
 /// This crate is optimised for size, which would turn each field of a listing into several calls.
 struct CborReader<'a>(&'a [u8]);

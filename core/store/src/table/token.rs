@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use super::access::Lww;
 
-/// The value of a row in [`Table::AdminToken`](crate::Table::AdminToken), keyed by the token's id. Never removed, so
-/// that the id of a deleted token stays invalid.
+/// The value of a row in [`Table::AdminToken`](crate::Table::AdminToken), keyed by the token's id.
+/// Never removed, so that the id of a deleted token stays invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdminTokenRow {
     /// When it was created; the earlier wins.
     #[serde(rename = "c")]
     pub created: Timestamp,
-    /// SHA-256 of the whole token. A token has 256 random bits, so no slower hash is needed against guessing. Never
-    /// changed; a new secret is a new token.
+    /// SHA-256 of the whole token. A token has 256 random bits, so no slower hash is needed against
+    /// guessing. Never changed; a new secret is a new token.
     #[serde(rename = "h", with = "serde_bytes")]
     pub hash: [u8; 32],
     /// Permanent: true wins every merge.

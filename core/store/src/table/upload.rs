@@ -1,5 +1,5 @@
-//! Rows of multipart uploads: the upload, its parts, the manifest after completion. Also the intents of data being
-//! written.
+//! Rows of multipart uploads: the upload, its parts, the manifest after completion. Also the
+//! intents of data being written.
 
 use mews_base::{
     checksum::{Checksum, ChecksumKind},
@@ -23,7 +23,8 @@ pub enum UploadRow {
     /// Completed or aborted.
     #[serde(rename = "c")]
     Closed {
-        /// The entity tag of a completed upload, for a client that retries because it did not receive the answer.
+        /// The entity tag of a completed upload, for a client that retries because it did not
+        /// receive the answer.
         #[serde(rename = "e")]
         etag: Option<String>,
     },
@@ -66,7 +67,8 @@ impl UploadRow {
     }
 }
 
-/// The value of a row in [`Table::Part`]. Of two uploads of a part, the one that was finished last wins.
+/// The value of a row in [`Table::Part`]. Of two uploads of a part, the one that was finished last
+/// wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartRow {
     /// The id of its block list.
@@ -74,7 +76,8 @@ pub struct PartRow {
     pub data: VersionId,
     #[serde(rename = "s")]
     pub size: u64,
-    /// Length in bytes of the longest block, as in [`super::object::BlockListRef`]; 0 for an empty part.
+    /// Length in bytes of the longest block, as in [`super::object::BlockListRef`]; 0 for an empty
+    /// part.
     #[serde(rename = "m")]
     pub block_max: u32,
     /// MD5 of the bytes, in hexadecimal.
@@ -85,7 +88,8 @@ pub struct PartRow {
     /// Only if it is encrypted: its part of the key.
     #[serde(rename = "n", default, skip_serializing_if = "Option::is_none", with = "serde_bytes")]
     pub salt: Option<[u8; 16]>,
-    /// When its upload was finished. `None` in rows of earlier releases, whose order is that of their data ids.
+    /// When its upload was finished. `None` in rows of earlier releases, whose order is that of
+    /// their data ids.
     #[serde(rename = "f", default, skip_serializing_if = "Option::is_none")]
     pub finished: Option<Stamp>,
 }
@@ -96,8 +100,9 @@ impl PartRow {
     }
 }
 
-/// The value of a row in [`Table::OpenUpload`], keyed like the upload's intent. Local; kept by the hooks of `Upload`.
-/// Rows exist for exactly the uploads whose parts are included in the bucket's [`super::CounterRow`].
+/// The value of a row in [`Table::OpenUpload`], keyed like the upload's intent. Local; kept by the
+/// hooks of `Upload`. Rows exist for exactly the uploads whose parts are included in the bucket's
+/// [`super::CounterRow`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenUploadRow {
     #[serde(rename = "b")]
@@ -106,8 +111,10 @@ pub struct OpenUploadRow {
 
 /// One page of a completed object's parts, in order: a row of [`Table::Manifest`].
 ///
-/// An upload may be completed more than once, also with other parts. Each completion has pages of its own, which never
-/// change ([`ManifestRef::has_own_pages`](super::object::ManifestRef::has_own_pages)). Of shared pages, the later one wins.
+/// An upload may be completed more than once, also with other parts. Each completion has pages of
+/// its own, which never change
+/// ([`ManifestRef::has_own_pages`](super::object::ManifestRef::has_own_pages)). Of shared pages,
+/// the later one wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestRow {
     /// At most [`ManifestRow::PARTS_PER_PAGE`].
@@ -135,8 +142,9 @@ pub struct ManifestPart {
     pub part: PartRow,
 }
 
-/// The value of a row in [`Table::Intent`]: the state of the data with an id (listed blocks, or an upload's parts).
-/// Later variants win merges, except that an abandoned writing row keeps its fields.
+/// The value of a row in [`Table::Intent`]: the state of the data with an id (listed blocks, or an
+/// upload's parts). Later variants win merges, except that an abandoned writing row keeps its
+/// fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IntentRow {
     /// The process with this boot number is writing blocks. Once it has ended, they are orphaned.
@@ -148,17 +156,20 @@ pub enum IntentRow {
         /// The node that writes. Zeros in rows of single-node releases.
         #[serde(rename = "n", default, skip_serializing_if = "is_nobody")]
         node: NodeId,
-        /// The row that will refer to the data: one lookup tells whether it does. `None` in rows of earlier releases.
+        /// The row that will refer to the data: one lookup tells whether it does. `None` in rows of
+        /// earlier releases.
         #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
         referrer: Option<RowRef>,
         /// Equivalent to [`IntentRow::Abandoned`], whose merge into this row sets it.
         #[serde(rename = "a", default, skip_serializing_if = "std::ops::Not::not")]
         abandoned: bool,
     },
-    /// The writer is gone. No batch may refer to the data any more. A job finds out whether an earlier one does.
+    /// The writer is gone. No batch may refer to the data any more. A job finds out whether an
+    /// earlier one does.
     #[serde(rename = "a")]
     Abandoned,
-    /// The rows that refer to the data are committed. For an upload: it is complete, and rows of its parts are void.
+    /// The rows that refer to the data are committed. For an upload: it is complete, and rows of
+    /// its parts are void.
     #[serde(rename = "d")]
     Done,
     /// The data is garbage: rows under its id are void on all nodes.
@@ -172,7 +183,8 @@ impl IntentRow {
         Self::Writing { boot, node, referrer: named_by, abandoned: false }
     }
 
-    /// Whether batches that refer to the data are refused, because the writer is gone or the data is dropped.
+    /// Whether batches that refer to the data are refused, because the writer is gone or the data
+    /// is dropped.
     pub fn is_abandoned_or_dropped(&self) -> bool {
         match self {
             Self::Writing { abandoned, .. } => *abandoned,

@@ -1,7 +1,7 @@
 //! The keys and values of the trash's entries.
 //!
-//! Each value begins with its *date*, the time at which the row was replaced or removed. For most tables, the row follows as
-//! it was stored. A gap record has only a date.
+//! Each value begins with its *date*, the time at which the row was replaced or removed. For most
+//! tables, the row follows as it was stored. A gap record has only a date.
 
 use mews_base::{
     id::{BucketId, Position, VersionId},
@@ -14,7 +14,8 @@ use crate::{
     table::{self, key, object::ObjectRow, upload::ManifestRow},
 };
 
-/// The byte after [`PREFIX`] for each table. A sweep relies on this order: objects name manifests, and both name block lists.
+/// The byte after [`PREFIX`] for each table. A sweep relies on this order: objects name manifests,
+/// and both name block lists.
 const TABLE_TAGS: [(Table, u8); 5] = [
     (Table::Object, OBJECT_TAG),
     (Table::Manifest, b'b'),
@@ -39,8 +40,9 @@ pub(super) fn object_prefix(bucket: BucketId, escaped: &[u8]) -> Vec<u8> {
     [PREFIX, &[OBJECT_TAG], &bucket.0, escaped].concat()
 }
 
-/// Sorts by bucket, S3 key and version. A version row has the ID from its own key, which a tombstone's row lacks. The last
-/// two parts keep an entry from replacing one with other tags, or with the payload.
+/// Sorts by bucket, S3 key and version. A version row has the ID from its own key, which a
+/// tombstone's row lacks. The last two parts keep an entry from replacing one with other tags, or
+/// with the payload.
 pub(super) fn object_key(row_key: &[u8], row: &ObjectRow, has_payload: bool) -> Option<Vec<u8>> {
     let (_, name) = key::parse_shard_and_key(Table::Object, row_key)?;
     let mut id = row.version;
@@ -83,7 +85,8 @@ pub fn split_date(value: &impl Encoded) -> Option<(Timestamp, &[u8])> {
     Some((Timestamp(u64::from_be_bytes(*date)), body))
 }
 
-/// The value of an object's entry, after its date. It is no CBOR, so that a listing passes the payload without a copy.
+/// The value of an object's entry, after its date. It is no CBOR, so that a listing passes the
+/// payload without a copy.
 pub(super) struct ObjectBody<'a> {
     pub successor: Option<Successor>,
     pub row: &'a [u8],
@@ -147,7 +150,8 @@ pub fn parse_owner(entry_key: &[u8]) -> Option<Owner> {
     }
 }
 
-/// The IDs of the block lists and manifests that an entry needs. An entry that does not decode needs none.
+/// The IDs of the block lists and manifests that an entry needs. An entry that does not decode
+/// needs none.
 pub fn list_named_data(entry_key: &[u8], body: &[u8]) -> Vec<VersionId> {
     match split_table(entry_key) {
         Some((Table::Object, _)) => {

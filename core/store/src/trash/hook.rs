@@ -1,4 +1,5 @@
-//! The hooks that fill the trash. They decide from the database and the batch alone, because the journal replays them.
+//! The hooks that fill the trash. They decide from the database and the batch alone, because the
+//! journal replays them.
 
 use std::time::Duration;
 
@@ -25,13 +26,16 @@ use crate::{
     },
 };
 
-/// A block list has only the time at which its upload began. No batch may name data that is older than this.
+/// A block list has only the time at which its upload began. No batch may name data that is older
+/// than this.
 const WRITING_TIME_MAX: Duration = Duration::from_hours(2 * 24);
 
-/// This part of the budget is closed to buckets with a gap, so that a flood leaves room for the other buckets.
+/// This part of the budget is closed to buckets with a gap, so that a flood leaves room for the
+/// other buckets.
 const RESERVED_DIVISOR: u64 = 8;
 
-/// That part is never larger, so that the job begins to evict well before the hooks refuse an entry.
+/// That part is never larger, so that the job begins to evict well before the hooks refuse an
+/// entry.
 const RESERVED_MAX: u64 = 16 << 20;
 
 /// The payload for the entry of an inline object.
@@ -62,7 +66,8 @@ impl<'a> Trash<'a> {
         written_at < self.switch.keeps_from && self.switch.keeps_from <= self.now
     }
 
-    /// Stores an entry, or else records a gap. A block list has no bucket for that, so the undo names its object instead.
+    /// Stores an entry, or else records a gap. A block list has no bucket for that, so the undo
+    /// names its object instead.
     fn add_entry(self, entry_key: &[u8], date: Timestamp, value: &[u8]) -> Result<(), StoreError> {
         let added = self.added.saturating_add(weigh(entry_key, value));
         let weight = self.switch.estimate_weight(added);
@@ -166,7 +171,8 @@ pub(crate) fn keep_loser(
     trash.add_object(row_key, loser, Some(successor), payload)
 }
 
-/// Runs after a merge. An undo restores the tags and the ACL from before its time, and these change without a new version.
+/// Runs after a merge. An undo restores the tags and the ACL from before its time, and these change
+/// without a new version.
 pub(crate) fn keep_former_attrs(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],
@@ -190,7 +196,8 @@ pub(crate) fn keep_tombstone(
     trash.add_object(row_key, &table::decode(Table::Object, tombstone)?, None, Payload::Live)
 }
 
-/// Runs before a row of a block list, a page of a manifest or a setting of a deleted bucket is removed.
+/// Runs before a row of a block list, a page of a manifest or a setting of a deleted bucket is
+/// removed.
 pub(crate) fn keep_row(
     applier: &mut BatchApplier<'_>,
     table: Table,

@@ -1,4 +1,5 @@
-//! The rows of the trash: local copies of replaced rows that no daily snapshot may have. Only an undo reads them.
+//! The rows of the trash: local copies of replaced rows that no daily snapshot may have. Only an
+//! undo reads them.
 //!
 //! Hooks add *entries* within a budget, and `job::trash` removes them. All are rows of
 //! [`Table::Meta`].
@@ -35,7 +36,8 @@ pub const ADDED_KEY: &[u8] = MetaKey::TrashAdded.bytes();
 /// The prefix of all entries and gap records.
 pub const PREFIX: &[u8] = MetaPrefix::Trash.bytes();
 
-/// The prefix of the gap records. Each has the date of the last entry that its bucket has lost early.
+/// The prefix of the gap records. Each has the date of the last entry that its bucket has lost
+/// early.
 pub const GAP_PREFIX: &[u8] = MetaPrefix::TrashGap.bytes();
 
 /// The job's instructions to the hooks.
@@ -56,7 +58,8 @@ pub struct TrashSwitch {
 }
 
 impl TrashSwitch {
-    /// The weight of all entries, given the value at [`ADDED_KEY`]. An entry may count twice until the next sweep.
+    /// The weight of all entries, given the value at [`ADDED_KEY`]. An entry may count twice until
+    /// the next sweep.
     pub fn estimate_weight(self, added: u64) -> u64 {
         self.counted.saturating_add(added.saturating_sub(self.added_before))
     }
@@ -68,7 +71,8 @@ pub struct TrashState {
     /// See [`Coverage::complete_since`].
     #[serde(rename = "c")]
     pub complete_since: Option<Timestamp>,
-    /// The last start in which the job has run. A start without the job may be one of a release without the hooks.
+    /// The last start in which the job has run. A start without the job may be one of a release
+    /// without the hooks.
     #[serde(rename = "b")]
     pub boot: u64,
     /// The ranges that the node did not hold at the last run.
@@ -81,8 +85,8 @@ pub struct TrashState {
 
 crate::impl_decode!(TrashSwitch, TrashState);
 
-/// The bytes that an entry takes in the database, whose pages may be half empty. The fixed part also bounds the number of
-/// entries, and so the memory of a sweep.
+/// The bytes that an entry takes in the database, whose pages may be half empty. The fixed part
+/// also bounds the number of entries, and so the memory of a sweep.
 pub fn weigh(entry_key: &[u8], value: &[u8]) -> u64 {
     128 + 2 * (entry_key.len() + value.len()) as u64
 }

@@ -21,7 +21,8 @@ use crate::{
     },
 };
 
-/// The newest entries of one `EntryClass` that a listing has for a key, besides the oldest. A key may have 100,000.
+/// The newest entries of one `EntryClass` that a listing has for a key, besides the oldest. A key
+/// may have 100,000.
 pub const NEWEST_ENTRIES: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +37,8 @@ pub enum TrashQuery {
         /// The last key of the range.
         #[serde(with = "serde_bytes")]
         through: Option<Vec<u8>>,
-        /// A key with many entries shows only the oldest and the newest ones on each side of this time.
+        /// A key with many entries shows only the oldest and the newest ones on each side of this
+        /// time.
         since: Timestamp,
         /// The page ends after the key that reaches this number of entries.
         limit: usize,
@@ -93,8 +95,8 @@ pub struct TrashPage {
 /// The period for which one node's trash has all rows of a bucket that its snapshots lack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
-    /// The hooks have seen all changes since this time, and none has expired. `None` while the trash is off, or the node is
-    /// still fetching rows.
+    /// The hooks have seen all changes since this time, and none has expired. `None` while the
+    /// trash is off, or the node is still fetching rows.
     pub complete_since: Option<Timestamp>,
     /// Rows that were replaced up to this time may be missing, for lack of room or after damage.
     pub evicted_until: Option<Timestamp>,
@@ -114,7 +116,8 @@ pub struct TrashEntry {
     /// An encoded [`ObjectRow`].
     #[serde(rename = "r")]
     pub row: Stored,
-    /// `None` for a collected tombstone, a damaged entry, and a row from before a change of its tags or ACL.
+    /// `None` for a collected tombstone, a damaged entry, and a row from before a change of its
+    /// tags or ACL.
     #[serde(rename = "n")]
     pub successor: Option<Successor>,
 }
@@ -138,8 +141,8 @@ pub struct Successor {
     /// Whether it is a tombstone or a delete marker.
     #[serde(rename = "d")]
     pub is_deletion: bool,
-    /// The node's [sum of access stamps](crate::table::access::BucketRow::sum_access_stamps) when the entry was made.
-    /// `None` for a row without contents, or without a sound row of the bucket.
+    /// The node's [sum of access stamps](crate::table::access::BucketRow::sum_access_stamps) when
+    /// the entry was made. `None` for a row without contents, or without a sound row of the bucket.
     #[serde(rename = "a")]
     pub access_sum: Option<u64>,
 }
@@ -287,7 +290,8 @@ fn list_entries(
     Ok((entries, false))
 }
 
-/// Entries of one key that play the same part in an undo, so that only the oldest and the newest ones matter.
+/// Entries of one key that play the same part in an undo, so that only the oldest and the newest
+/// ones matter.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct EntryClass {
     shard: u16,

@@ -18,9 +18,9 @@ use crate::{
 };
 
 impl Connection {
-    /// Handles bytes from the socket, in pieces of any size. Consumes all complete records and leaves the rest (less
-    /// than one record, 16 KiB) in `input`, for the next bytes to be appended. After an error the connection has ended;
-    /// take its last events.
+    /// Handles bytes from the socket, in pieces of any size. Consumes all complete records and
+    /// leaves the rest (less than one record, 16 KiB) in `input`, for the next bytes to be
+    /// appended. After an error the connection has ended; take its last events.
     pub fn handle_input(&mut self, now: Now, input: &mut BytesMut) -> Result<(), WireError> {
         let taken = self.process_input(now, input);
         self.end_on_error(taken)
@@ -201,7 +201,8 @@ impl Connection {
     }
 }
 
-/// The length of the first record in `input`, without its length field; `None` if the record is incomplete.
+/// The length of the first record in `input`, without its length field; `None` if the record is
+/// incomplete.
 fn peek_record_len(input: &[u8]) -> Result<Option<usize>, WireError> {
     let [high, low, ..] = input else { return Ok(None) };
     let len = usize::from(u16::from_be_bytes([*high, *low]));

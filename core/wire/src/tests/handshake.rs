@@ -41,8 +41,8 @@ fn handshake_with_a_wrong_secret_fails_on_both_ends() {
     let asked = pair.request(Priority::Request, new_message(b"let me in", 0));
     assert_eq!(pair.flush(), Err(WireError::Secret));
     assert_eq!(pair.acceptor.poll_event(), None);
-    // The dialer has finished its part of the handshake, but sends and trusts nothing before the acceptor is
-    // authenticated.
+    // The dialer has finished its part of the handshake, but sends and trusts nothing before the
+    // acceptor is authenticated.
     assert_eq!(pair.dialer.peer(), None);
     assert_eq!(pair.dialer.poll_event(), None);
     assert!(!pair.dialer.poll_output(pair.now, &mut pair.to_acceptor));
@@ -70,8 +70,8 @@ fn dialing_the_own_node_is_an_error() {
 
 #[test]
 fn any_tampered_handshake_byte_ends_the_connection() {
-    // The dialer's bytes up to its last message (8, 50 and 108), and the acceptor's up to its first record (8, 140,
-    // 29).
+    // The dialer's bytes up to its last message (8, 50 and 108), and the acceptor's up to its first
+    // record (8, 140, 29).
     for (direction, len) in [166, 177].into_iter().enumerate() {
         for byte in 0..len {
             let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
@@ -100,12 +100,12 @@ fn any_tampered_handshake_byte_ends_the_connection() {
             }
             let which = format!("byte {byte} of direction {direction}");
             assert_eq!(pair.dialer.peer(), None, "{which} went unnoticed");
-            // The acceptor needs nothing that follows its own handshake message. Only the dialer can notice damage in
-            // its first record.
+            // The acceptor needs nothing that follows its own handshake message. Only the dialer
+            // can notice damage in its first record.
             let heard_all = direction == 1 && byte >= 8 + 140;
             assert_eq!(pair.acceptor.peer().is_some(), heard_all, "{which}");
-            // An end that has not noticed times out. It waits for a response, or for the rest of a message whose length
-            // was increased.
+            // An end that has not noticed times out. It waits for a response, or for the rest of a
+            // message whose length was increased.
             let [acceptor, dialer] = ended;
             for (end, ended) in [(&mut pair.acceptor, acceptor), (&mut pair.dialer, dialer)] {
                 let silent = end.peer().map_or(WireError::HandshakeTimedOut, |_| WireError::Silent);
@@ -121,7 +121,8 @@ fn cipher_downgrade_fails_the_handshake() {
     let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
     pair.dialer.poll_output(pair.now, &mut pair.to_acceptor);
     pair.acceptor.poll_output(pair.now, &mut pair.to_dialer);
-    // The offered ciphers are in the seventh byte. Both ends now agree on ChaChaPoly, but the handshake must fail.
+    // The offered ciphers are in the seventh byte. Both ends now agree on ChaChaPoly, but the
+    // handshake must fail.
     for offers in [&mut pair.to_acceptor, &mut pair.to_dialer] {
         assert_eq!(offers[6], 3);
         offers[6] = 1;

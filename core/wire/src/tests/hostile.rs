@@ -1,4 +1,5 @@
-//! Fuzzing with arbitrary input: no panic, no endless loop, and no more memory than the bounds allow.
+//! Fuzzing with arbitrary input: no panic, no endless loop, and no more memory than the bounds
+//! allow.
 
 use std::collections::BTreeSet;
 
@@ -199,7 +200,8 @@ proptest! {
                 break;
             }
         }
-        // Each message that arrives was sent, and none arrives twice. Small ones may overtake others.
+        // Each message that arrives was sent, and none arrives twice. Small ones may overtake
+        // others.
         let mut left = asked.clone();
         while let Some(event) = pair.acceptor.poll_event() {
             if let Event::Request { message, .. } = event {

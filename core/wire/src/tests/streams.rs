@@ -31,7 +31,8 @@ fn messages_of_every_size_round_trip() {
 #[test]
 fn simultaneous_requests_from_both_ends_do_not_deadlock() {
     let mut pair = ConnectionPair::established();
-    // More than both windows, each way: responses must get through although requests have used all their credit.
+    // More than both windows, each way: responses must get through although requests have used all
+    // their credit.
     let mut expected = 0;
     for _ in 0..12 {
         let asked = [

@@ -23,7 +23,8 @@ impl LimitedNode {
         Self { pairs, schedule: TrafficSchedule::default() }
     }
 
-    /// Returns the percentage of [`RATE`] that each has sent. After the first step, only their timers drive them.
+    /// Returns the percentage of [`RATE`] that each has sent. After the first step, only their
+    /// timers drive them.
     fn pass_millis(&mut self, millis: u64) -> [u64; 2] {
         let mut bytes = [0; 2];
         for step in 0..millis {

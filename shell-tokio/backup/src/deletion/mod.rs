@@ -63,8 +63,8 @@ pub fn list_open_deletions(
 /// questions were shown. A later `--confirm-deletion` then covers these deletions, but none that
 /// the owner has not seen.
 ///
-/// `now` is the end of the present run. Of the clocks of this machine and of the store, the one that
-/// is furthest behind counts: a clock that runs ahead must not make objects look expired.
+/// `now` is the end of the present run. Of the clocks of this machine and of the store, the one
+/// that is furthest behind counts: a clock that runs ahead must not make objects look expired.
 pub fn ask_about_deletions(
     folder: &Folder,
     identity: &mut Identity,

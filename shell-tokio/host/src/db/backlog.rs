@@ -1,7 +1,9 @@
-//! Writes that a full disk has refused. redb fails for good after one failed write, and a write that waits would block
-//! its readers. So they stay in memory, and the next sync waits for the space.
+//! Writes that a full disk has refused. redb fails for good after one failed write, and a write
+//! that waits would block its readers. So they stay in memory, and the next sync waits for the
+//! space.
 //!
-//! No commit passes that sync, and on a full disk each one has a checkpoint. So a backlog has the pages of one checkpoint.
+//! No commit passes that sync, and on a full disk each one has a checkpoint. So a backlog has the
+//! pages of one checkpoint.
 
 use std::{collections::VecDeque, io};
 

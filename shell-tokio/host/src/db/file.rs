@@ -29,7 +29,8 @@ impl PageCacheMisses {
     }
 }
 
-/// The bytes that a file has on the disk. redb doubles the length of its file, and leaves a hole there.
+/// The bytes that a file has on the disk. redb doubles the length of its file, and leaves a hole
+/// there.
 pub(crate) fn measure_allocated(file: &Path) -> io::Result<u64> {
     /// The unit of `st_blocks`, on every file system.
     const BLOCK: u64 = 512;

@@ -108,7 +108,8 @@ pub fn begin(db: &Db, dir: &StoreDir, bytes: usize, fsync: bool) -> Result<(), S
     db.begin_journal(file, run, syncs).map_err(unwritable_database_error(meta))
 }
 
-/// Starts the thread that syncs the journal and makes checkpoints, for as long as the database is open.
+/// Starts the thread that syncs the journal and makes checkpoints, for as long as the database is
+/// open.
 pub fn spawn_syncer(db: &Arc<Db>, meta: &Path) -> Result<(), StartupError> {
     let path = meta.join(plan::DATABASE);
     let weak = Arc::downgrade(db);
@@ -123,7 +124,8 @@ fn run_syncer(db: &Weak<Db>, database_path: &Path) {
         // An unknown length only causes an earlier checkpoint. A disk that fails shows there.
         let len = fs::metadata(database_path).map_or(0, |file| file.len());
         if let Err(error) = db.tick_journal(len) {
-            // The next commit fails for the same reason, and ends the daemon. Until then the journal has all changes.
+            // The next commit fails for the same reason, and ends the daemon. Until then the
+            // journal has all changes.
             log::error!("cannot sync the metadata: {error}");
             // A checkpoint saves what the journal may lack.
             if let Err(error) = db.checkpoint() {
@@ -143,7 +145,8 @@ pub fn end(db: &Db, meta: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// A [`SyncRunner`](mews_core::store::redb::SyncRunner). The sync of a file system also waits for the writes of other programs.
+/// A [`SyncRunner`](mews_core::store::redb::SyncRunner). The sync of a file system also waits for
+/// the writes of other programs.
 pub fn run_data_sync(sync: Box<dyn FnOnce() + Send>) {
     let (running, ended) = mpsc::channel::<()>();
     let started = thread::Builder::new().name("data-sync".to_owned()).spawn(move || {

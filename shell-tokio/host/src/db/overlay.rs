@@ -1,4 +1,5 @@
-//! A database file that is only read. Opening a database and replaying its journal both write, so those pages stay in memory.
+//! A database file that is only read. Opening a database and replaying its journal both write, so
+//! those pages stay in memory.
 
 use std::{collections::BTreeMap, fs::File, io, ops::Range, os::unix::fs::FileExt};
 
@@ -8,7 +9,8 @@ use crate::mutex::Mutex;
 
 const PAGE_BYTES: u64 = 4096;
 
-/// 512 MiB. The size of a journal bounds its replay far below that. Only an interrupted migration rewrites a whole database.
+/// 512 MiB. The size of a journal bounds its replay far below that. Only an interrupted migration
+/// rewrites a whole database.
 const PAGES_MAX: usize = 128 << 10;
 
 #[derive(Debug)]
@@ -25,7 +27,8 @@ struct Changes {
     pages: BTreeMap<u64, Vec<u8>>,
 }
 
-/// The pieces of a range: the number of a page, the range in that page, and the range in the caller's buffer.
+/// The pieces of a range: the number of a page, the range in that page, and the range in the
+/// caller's buffer.
 fn split_into_pages(
     offset: u64,
     len: usize,

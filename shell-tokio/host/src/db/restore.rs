@@ -20,8 +20,8 @@ use crate::{
     start::store_dir::startup_error,
 };
 
-/// Copies the database in `from` to a file beside the one that it will replace. Repairs the copy if it was not closed
-/// cleanly, and marks it as a copy.
+/// Copies the database in `from` to a file beside the one that it will replace. Repairs the copy if
+/// it was not closed cleanly, and marks it as a copy.
 pub(crate) fn prepare_restore(
     from: &Path,
     database: &Path,

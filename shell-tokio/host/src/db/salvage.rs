@@ -51,7 +51,8 @@ pub(crate) fn name_kept_file(options: SalvageOptions) -> String {
     [plan::DAMAGED_PREFIX, &plan::snapshot_name(options.now)].concat()
 }
 
-/// Performs [`Step::Salvage`](mews_core::daemon::start::Step::Salvage). The inner error has left the database as it was.
+/// Performs [`Step::Salvage`](mews_core::daemon::start::Step::Salvage). The inner error has left
+/// the database as it was.
 pub(crate) fn replace_database(
     dir: &StoreDir,
     options: SalvageOptions,
@@ -93,7 +94,8 @@ fn copy_readable_rows(
     })
 }
 
-/// Starts the thread that reports to the node. The receiver is ready when the database is to be salvaged.
+/// Starts the thread that reports to the node. The receiver is ready when the database is to be
+/// salvaged.
 pub(crate) fn spawn_watcher<R: Runtime>(
     host: &Arc<Host<R>>,
     dir: &str,

@@ -73,7 +73,8 @@ struct OpenSnapshot {
     used_at: Instant,
 }
 
-/// The snapshots that were read recently. No disk is touched under its lock, because the disk may hang.
+/// The snapshots that were read recently. No disk is touched under its lock, because the disk may
+/// hang.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotReader {
     /// The least recently used comes first.
@@ -135,7 +136,8 @@ impl SnapshotReader {
     }
 }
 
-/// A lack of files or memory passes. An undo then waits for the snapshot, instead of taking older versions from another one.
+/// A lack of files or memory passes. An undo then waits for the snapshot, instead of taking older
+/// versions from another one.
 fn classify_open_error(path: &Path, error: &io::Error) -> PeerError {
     match Errno::from_io_error(error) {
         Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) => PeerError::Busy,

@@ -44,14 +44,17 @@ pub struct Snapshots {
     dir: PathBuf,
     /// The choices for the daily one.
     daily_dirs: Vec<PathBuf>,
-    /// Earlier places of the daily one, such as read-only data directories. Only a restore looks there.
+    /// Earlier places of the daily one, such as read-only data directories. Only a restore looks
+    /// there.
     former_dirs: Vec<PathBuf>,
     /// A directory below one of these counts only while the marker of that disk is present.
     data_dirs: Vec<PathBuf>,
-    /// Whether the start has left out a disk with snapshots: for the other kinds, and for the daily ones.
+    /// Whether the start has left out a disk with snapshots: for the other kinds, and for the daily
+    /// ones.
     lacks_disk: [bool; 2],
     database: PathBuf,
-    /// Held while a snapshot is made or waits: one for each kind, so that the daily one makes no command fail.
+    /// Held while a snapshot is made or waits: one for each kind, so that the daily one makes no
+    /// command fail.
     request_locks: [Mutex<()>; 2],
     /// The database records its changes for one copy at a time.
     copy_lock: Mutex<()>,
@@ -106,15 +109,17 @@ impl Snapshots {
         }
     }
 
-    /// `usable` is `setup` without the disks that the start has left out. Those are never touched, because they may hang.
+    /// `usable` is `setup` without the disks that the start has left out. Those are never touched,
+    /// because they may hang.
     pub(crate) fn on_usable_disks(setup: &Setup, usable: &Setup) -> Self {
         let all = Self::new(setup);
         let usable = Self::new(usable);
         Self { lacks_disk: [usable.dir != all.dir, usable.daily_dirs != all.daily_dirs], ..usable }
     }
 
-    /// Performs a [`LocalEffect::Snapshot`](mews_core::effect::LocalEffect::Snapshot). Blocks for as long as a copy
-    /// takes. [`PeerError::Busy`] if a snapshot of that kind is being made already.
+    /// Performs a [`LocalEffect::Snapshot`](mews_core::effect::LocalEffect::Snapshot). Blocks for
+    /// as long as a copy takes. [`PeerError::Busy`] if a snapshot of that kind is being made
+    /// already.
     pub fn perform(&self, db: &Db, command: SnapshotCommand) -> Result<SnapshotListing, PeerError> {
         let is_daily = command.is_daily();
         match command {
@@ -145,13 +150,15 @@ impl Snapshots {
         Ok(SnapshotListing { ids, is_complete: failure.is_none() && self.has_markers() })
     }
 
-    /// Whether a missing disk would show. A directory outside those of the node looks empty while its disk is not mounted.
+    /// Whether a missing disk would show. A directory outside those of the node looks empty while
+    /// its disk is not mounted.
     fn has_markers(&self) -> bool {
         self.dir.starts_with(disk::parent_dir(&self.database))
             || self.find_data_dir(&self.dir).is_some()
     }
 
-    /// Performs a [`PeerEffect::ReadSnapshot`](mews_core::effect::PeerEffect::ReadSnapshot). Blocks.
+    /// Performs a [`PeerEffect::ReadSnapshot`](mews_core::effect::PeerEffect::ReadSnapshot).
+    /// Blocks.
     pub fn read(&self, id: SnapshotId, read: &store::Read) -> Result<Answer, PeerError> {
         self.reader.read(id, read, || {
             let folders = self.find_folders(id)?;
@@ -179,7 +186,8 @@ impl Snapshots {
         self.reader.close_idle();
     }
 
-    /// The folder of a snapshot, and its copies on other disks. Empty only if the snapshot is certainly gone.
+    /// The folder of a snapshot, and its copies on other disks. Empty only if the snapshot is
+    /// certainly gone.
     fn find_folders(&self, id: SnapshotId) -> Result<Vec<PathBuf>, PeerError> {
         let Search { mut found, failure } = self.search_dirs(id.is_daily);
         found.retain(|(other, _)| *other == id);
@@ -210,7 +218,8 @@ impl Snapshots {
                     search.found.extend(paths.into_iter().filter_map(add_id));
                 }
                 Err(error) => {
-                    // No warning: the job may ask each minute, and the next snapshot warns of the disk.
+                    // No warning: the job may ask each minute, and the next snapshot warns of the
+                    // disk.
                     log::debug!("cannot list {}: {error}", dir.display());
                     search.failure = Some(disk_error(&dir, &error));
                 }
@@ -251,7 +260,8 @@ impl Snapshots {
         if is_daily { &self.daily_dirs } else { std::slice::from_ref(&self.dir) }
     }
 
-    /// Creates a directory of snapshots, and removes the remains of a crash from it. `None` if `is_private` rejects it.
+    /// Creates a directory of snapshots, and removes the remains of a crash from it. `None` if
+    /// `is_private` rejects it.
     fn prepare_place(&self, dir: &Path, is_private: PrivacyCheck) -> io::Result<Option<Place>> {
         self.check_mounted(dir)?;
         disk::create_dirs(dir)?;
@@ -267,7 +277,8 @@ impl Snapshots {
         }))
     }
 
-    /// The directory for the next snapshot. One that fails or is not private is skipped, if there are others.
+    /// The directory for the next snapshot. One that fails or is not private is skipped, if there
+    /// are others.
     fn choose_dir(&self, is_daily: bool, is_private: PrivacyCheck) -> Result<PathBuf, PeerError> {
         let mut places = Vec::new();
         let mut failure = None;
@@ -307,7 +318,8 @@ impl Snapshots {
         Ok(PathBuf::from(&place.dir))
     }
 
-    /// Copies the database. After each piece, it pauses `pause_factor` times as long as the piece took.
+    /// Copies the database. After each piece, it pauses `pause_factor` times as long as the piece
+    /// took.
     pub(crate) fn take_snapshot(
         &self,
         db: &Db,
@@ -359,7 +371,8 @@ impl Snapshots {
         Err(PeerError::Disk("the database is damaged, or has just changed".to_owned()))
     }
 
-    /// All databases that can be restored, by name: the snapshots, and those that a restore has set aside.
+    /// All databases that can be restored, by name: the snapshots, and those that a restore has set
+    /// aside.
     fn list_restorable(&self) -> Vec<PathBuf> {
         let meta = disk::parent_dir(&self.database).to_owned();
         let own_dirs = [self.dir.clone(), self.locate_fallback_dir(), meta];
@@ -383,8 +396,8 @@ impl Snapshots {
         paths
     }
 
-    /// The database file that an operator has named: the file or the snapshot's directory, by its path or by its name.
-    /// The error lists the names.
+    /// The database file that an operator has named: the file or the snapshot's directory, by its
+    /// path or by its name. The error lists the names.
     pub(crate) fn find_database_file(&self, from: &str) -> Result<PathBuf, StartupError> {
         let known = self.list_restorable();
         let meta = disk::parent_dir(&self.database);
@@ -417,7 +430,8 @@ impl Snapshots {
         self.list_restorable().iter().map(|path| to_file_name(path).to_owned()).collect()
     }
 
-    /// Adds the names of the snapshots to the error of a database that is missing, or does not open.
+    /// Adds the names of the snapshots to the error of a database that is missing, or does not
+    /// open.
     pub(crate) fn name_in_refusal(&self, error: StartupError) -> StartupError {
         let is_lost = matches!(
             error,
@@ -450,7 +464,8 @@ fn create_pause(factor: u32) -> impl FnMut() {
     }
 }
 
-/// The checksum of the database in a snapshot's folder. Unlike redb, it notices any damage, and cannot panic over it.
+/// The checksum of the database in a snapshot's folder. Unlike redb, it notices any damage, and
+/// cannot panic over it.
 fn compute_checksum(folder: &Path, pause_factor: u32) -> io::Result<String> {
     let file = File::open(folder.join(plan::DATABASE))?;
     let mut pause = create_pause(pause_factor);
@@ -489,7 +504,8 @@ fn disk_error(path: &Path, error: &io::Error) -> PeerError {
 /// Whether a snapshot in this directory would be hidden from other users.
 type PrivacyCheck = fn(&Path) -> io::Result<bool>;
 
-/// False if the file system ignores the mode of a new directory, as NTFS, exFAT and some network shares do.
+/// False if the file system ignores the mode of a new directory, as NTFS, exFAT and some network
+/// shares do.
 fn can_keep_private(dir: &Path) -> io::Result<bool> {
     let is_private = |dir: &Path| fs::metadata(dir).map(|found| found.mode() & 0o007 == 0);
     if is_private(dir)? {

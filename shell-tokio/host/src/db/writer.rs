@@ -33,13 +33,14 @@ use crate::{
 /// A queue as long as a group keeps the writer busy.
 const QUEUE_LEN: usize = store::group::GROUP_BATCHES_MAX;
 
-// A hung disk keeps a group and the queue. If these took all permits, no task with a detached effect could end.
+// A hung disk keeps a group and the queue. If these took all permits, no task with a detached
+// effect could end.
 const _: () = assert!(store::group::GROUP_BATCHES_MAX + QUEUE_LEN < DETACHED_EFFECTS_MAX);
 
 /// The block that a batch refers to.
 pub struct StoredBlock {
-    /// Kept until the commit is over, even if its waiter is cancelled: until the batch has made its reference, only the
-    /// pin protects the block.
+    /// Kept until the commit is over, even if its waiter is cancelled: until the batch has made its
+    /// reference, only the pin protects the block.
     pub _pin: BlockPin,
     /// Set if its file is not durable.
     pub deferred: Option<DeferredBlock>,
@@ -72,8 +73,8 @@ impl CommitWaiter {
 }
 
 impl Writer {
-    /// Starts the thread. The receiver learns of its end: with an error if the database has failed, with `None` after
-    /// the last `Writer` was dropped.
+    /// Starts the thread. The receiver learns of its end: with an error if the database has failed,
+    /// with `None` after the last `Writer` was dropped.
     pub fn start(
         db: Arc<Db>,
         database_path: PathBuf,
@@ -96,8 +97,8 @@ impl Writer {
         Ok((Self { queue, reserve, ballast }, end))
     }
 
-    /// Causes a commit, which records the damaged rows that were met. Does not wait: the caller repeats the call until
-    /// the damage is on record.
+    /// Causes a commit, which records the damaged rows that were met. Does not wait: the caller
+    /// repeats the call until the damage is on record.
     pub fn record_damage(&self) {
         if !self.ballast.is_waiting()
             && let Ok(place) = self.queue.try_reserve()
@@ -109,9 +110,9 @@ impl Writer {
         }
     }
 
-    /// Commits a batch, and waits until it is durable. Fails if the database has failed, or if its disk is full.
-    /// Once `abandoned`, it does not wait for room in the queue, and a background batch
-    /// waits only briefly for its admission.
+    /// Commits a batch, and waits until it is durable. Fails if the database has failed, or if its
+    /// disk is full. Once `abandoned`, it does not wait for room in the queue, and a background
+    /// batch waits only briefly for its admission.
     pub async fn commit(
         &self,
         batch: Batch,
@@ -143,7 +144,8 @@ impl Writer {
     }
 }
 
-/// Waits for room in the queue, but only until `abandoned`. Otherwise, detached commits would pile up behind a hung disk.
+/// Waits for room in the queue, but only until `abandoned`. Otherwise, detached commits would pile
+/// up behind a hung disk.
 async fn reserve_place<T>(
     queue: &mpsc::Sender<T>,
     abandoned: impl Future<Output = ()>,
@@ -225,27 +227,29 @@ fn run_writer(
     }
 }
 
-/// A damaged database refuses unsafe commits itself. The node must keep running, to report the damage and to salvage it.
+/// A damaged database refuses unsafe commits itself. The node must keep running, to report the
+/// damage and to salvage it.
 fn survive_damage(error: StoreError) -> Result<(), StoreError> {
     if is_page_damage(&error) { Ok(()) } else { Err(error) }
 }
 
-/// Changes between two checkpoints at most. With fewer, more than one commit in a hundred of 64 clients would wait for
-/// one.
+/// Changes between two checkpoints at most. With fewer, more than one commit in a hundred of 64
+/// clients would wait for one.
 const CHECKPOINT_CHANGES_MAX: usize = 4096;
 
 /// Changes between two checkpoints at least: those of a large group, which takes as long.
 const CHECKPOINT_CHANGES_MIN: usize = 64;
 
-/// Each checkpoint stores redb's allocator state: one page for about this many bytes of the database. Smaller checkpoints
-/// do not shorten that part, so each has at least as many changes as those pages.
+/// Each checkpoint stores redb's allocator state: one page for about this many bytes of the
+/// database. Smaller checkpoints do not shorten that part, so each has at least as many changes as
+/// those pages.
 const DATABASE_BYTES_PER_ALLOCATOR_PAGE: u64 = 32 << 20;
 
 /// A checkpoint should take no longer. Meanwhile, commits wait.
 const CHECKPOINT_TARGET_TIME: Duration = Duration::from_millis(250);
 
-/// Decides when to make checkpoints. They write random pages, of which an SD card writes some hundred a second, and an SSD a
-/// hundred times as many.
+/// Decides when to make checkpoints. They write random pages, of which an SD card writes some
+/// hundred a second, and an SSD a hundred times as many.
 struct CheckpointSchedule {
     /// Changes between two checkpoints.
     interval: usize,
@@ -253,8 +257,8 @@ struct CheckpointSchedule {
 }
 
 impl CheckpointSchedule {
-    /// Makes a checkpoint after a commit, if it is time. On a nearly full disk it always is: only a checkpoint frees the
-    /// pages that the commit has replaced.
+    /// Makes a checkpoint after a commit, if it is time. On a nearly full disk it always is: only a
+    /// checkpoint frees the pages that the commit has replaced.
     fn checkpoint_if_due(&mut self, db: &Db, space: &SpaceReserve) -> Result<(), StoreError> {
         if space.is_disk_nearly_full().unwrap_or(true) {
             return db.checkpoint();
@@ -270,7 +274,8 @@ impl CheckpointSchedule {
     }
 }
 
-/// The number of changes before the next checkpoint, if one after `interval` changes took this long.
+/// The number of changes before the next checkpoint, if one after `interval` changes took this
+/// long.
 fn next_checkpoint_interval(interval: usize, took: Duration, database_len: u64) -> usize {
     let next = if took > CHECKPOINT_TARGET_TIME {
         interval / 2

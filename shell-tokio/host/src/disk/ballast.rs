@@ -1,5 +1,5 @@
-//! Keeps space and inodes on the metadata disk that no other program can take. They are freed once the disk is full, so
-//! that the node still starts and deletes.
+//! Keeps space and inodes on the metadata disk that no other program can take. They are freed once
+//! the disk is full, so that the node still starts and deletes.
 
 use std::{
     fs::{self, File},
@@ -153,7 +153,8 @@ impl Ballast {
         });
     }
 
-    /// Asks the reserve again after a refusal, because another program may have taken it since the last check.
+    /// Asks the reserve again after a refusal, because another program may have taken it since the
+    /// last check.
     pub(crate) fn retry_if_refused<E>(&self, admit: impl Fn() -> Result<(), E>) -> Result<(), E> {
         admit().or_else(|_| {
             self.free_if_disk_is_full();
@@ -161,8 +162,8 @@ impl Ballast {
         })
     }
 
-    /// Repeats a write that finds the disk full: without the ballast, and then until there is space. Not for syncs: a second
-    /// one may succeed although the data is lost.
+    /// Repeats a write that finds the disk full: without the ballast, and then until there is
+    /// space. Not for syncs: a second one may succeed although the data is lost.
     pub(crate) fn retry_while_full(
         &self,
         mut write: impl FnMut() -> io::Result<()>,

@@ -25,7 +25,8 @@ impl BanMarkDirs {
         Self(writable.map(|dir| PathBuf::from(&dir.path)).collect())
     }
 
-    /// Writes on a thread of its own, so that a hung data disk delays no other save. The node has one such save at a time.
+    /// Writes on a thread of its own, so that a hung data disk delays no other save. The node has
+    /// one such save at a time.
     pub(crate) fn save_mark(
         &self,
         mark: Bytes,

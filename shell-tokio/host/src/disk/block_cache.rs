@@ -1,7 +1,9 @@
-//! Blocks that clients read from other nodes: concurrent loads are merged, and blocks from slow links are cached.
+//! Blocks that clients read from other nodes: concurrent loads are merged, and blocks from slow
+//! links are cached.
 //!
-//! The cache is one unlinked file in a data directory, so it ends with the process. It is no replica: jobs and
-//! other nodes do not read it. Each read is verified, so neither a race nor a bad disk gives wrong bytes.
+//! The cache is one unlinked file in a data directory, so it ends with the process. It is no
+//! replica: jobs and other nodes do not read it. Each read is verified, so neither a race nor a bad
+//! disk gives wrong bytes.
 
 use std::{
     collections::BTreeMap,
@@ -76,7 +78,8 @@ impl<K: Ord, T> Drop for LoadGuard<'_, K, T> {
     }
 }
 
-/// Runs `load`, unless another reader runs one with the same key. By value, the future would double in size at each level.
+/// Runs `load`, unless another reader runs one with the same key. By value, the future would double
+/// in size at each level.
 async fn merge_load<K: Ord + Copy, T: Clone>(
     loads: &PendingLoads<K, T>,
     key: K,
@@ -99,8 +102,8 @@ impl BlockCache {
         }
     }
 
-    /// Takes a block from the cache, from a load from the same node that is under way, or by `fetch`. That also tells
-    /// whether the link is slow.
+    /// Takes a block from the cache, from a load from the same node that is under way, or by
+    /// `fetch`. That also tells whether the link is slow.
     pub async fn load(
         &self,
         runtime: &impl Runtime,

@@ -1,5 +1,5 @@
-//! The threads that store blocks. Each data directory has one, so that all disks write at the same time, and a slow one
-//! delays only its own blocks.
+//! The threads that store blocks. Each data directory has one, so that all disks write at the same
+//! time, and a slow one delays only its own blocks.
 
 use std::{
     io,

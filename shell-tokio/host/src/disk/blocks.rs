@@ -38,10 +38,12 @@ use crate::{
     runtime::{Runtime, race},
 };
 
-/// Blocks up to this size are hashed on the calling thread: that is cheaper than passing them to another one.
+/// Blocks up to this size are hashed on the calling thread: that is cheaper than passing them to
+/// another one.
 const HASH_INLINE_MAX: usize = 16 << 10;
 
-/// A heal needs many such blocks under way, so none keeps the memory of a full one. Their streams bound them.
+/// A heal needs many such blocks under way, so none keeps the memory of a full one. Their streams
+/// bound them.
 const UNCOUNTED_BLOCK_MAX: u32 = 32 << 10;
 
 const PIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -56,7 +58,8 @@ pub struct Blocks<R> {
     /// Separate from the threads for files, so that uploads go on while a disk hangs.
     pub hash_permits: Arc<Semaphore>,
     memory: BlockMemory,
-    /// Half of the memory for loads. Background blocks may wait long for a slow link, and must not delay others.
+    /// Half of the memory for loads. Background blocks may wait long for a slow link, and must not
+    /// delay others.
     background_loads: Arc<Semaphore>,
     compression: Option<i32>,
     /// The size of the largest block, uncompressed.
@@ -80,7 +83,8 @@ impl<R: Runtime> Blocks<R> {
         let workers = Workers::start(&files, limits, bounds.blocking_threads)?;
         let capacity = bounds.direction_bytes as u64;
         let measured = Arc::downgrade(&files);
-        // Alerts expect no free buffer while uploads wait, even if the part for slow clients is unused.
+        // Alerts expect no free buffer while uploads wait, even if the part for slow clients is
+        // unused.
         let report_exhaustion = move |is_exhausted| {
             if let Some(files) = measured.upgrade() {
                 files.metrics().blocks.buffer_capacity.set(if is_exhausted { 0 } else { capacity });
@@ -148,8 +152,8 @@ impl<R: Runtime> Blocks<R> {
         })
     }
 
-    /// Hashes a block and compresses it where that helps. Its memory is released once the block is dropped everywhere.
-    /// Fails if the hashing thread has panicked.
+    /// Hashes a block and compresses it where that helps. Its memory is released once the block is
+    /// dropped everywhere. Fails if the hashing thread has panicked.
     pub async fn encode_block(
         &self,
         plain: Bytes,
@@ -171,7 +175,8 @@ impl<R: Runtime> Blocks<R> {
     }
 
     /// Stores a block and then commits the rows that refer to it. The block is pinned throughout.
-    /// Once `abandoned`, it does not wait for a slow disk: such blocks would fill the memory for uploads.
+    /// Once `abandoned`, it does not wait for a slow disk: such blocks would fill the memory for
+    /// uploads.
     pub async fn store(
         &self,
         block: Payload,

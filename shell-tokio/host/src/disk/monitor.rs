@@ -46,11 +46,12 @@ const REFUSAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A commit takes milliseconds, and a second on a busy disk. Clients give up soon after this.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
-/// A search for the database's free pages reads all of it. The next one waits for this many times the duration of the
-/// last.
+/// A search for the database's free pages reads all of it. The next one waits for this many times
+/// the duration of the last.
 const SCAN_PAUSE_FACTOR: u32 = 20;
 
-/// Monitors the free space and the state of a node's directories. Each has a thread of its own, which may hang with it.
+/// Monitors the free space and the state of a node's directories. Each has a thread of its own,
+/// which may hang with it.
 pub struct DiskMonitor {
     meta: String,
     data_dirs: Vec<String>,
@@ -207,7 +208,8 @@ impl DiskMonitor {
         *self.measured.lock() = Some((measured, now));
     }
 
-    /// Measures the free space inside the database, if its file system has nothing free but the reserve.
+    /// Measures the free space inside the database, if its file system has nothing free but the
+    /// reserve.
     fn measure_free_pages(&self, next_page_scan: &mut Instant) {
         // Free pages end no refusal.
         if self.ballast.refusals.is_refusing() {

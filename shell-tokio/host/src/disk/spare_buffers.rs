@@ -1,5 +1,5 @@
-//! Reuses the buffers of blocks that were read. The allocator returns such buffers to the system, and their page faults took a
-//! seventh of a download's CPU time.
+//! Reuses the buffers of blocks that were read. The allocator returns such buffers to the system,
+//! and their page faults took a seventh of a download's CPU time.
 
 use std::{
     collections::VecDeque,
@@ -16,7 +16,8 @@ use crate::mutex::Mutex;
 /// The allocator reuses smaller buffers by itself.
 const BUFFER_BYTES_MIN: usize = 128 << 10;
 
-/// A buffer only waits from the end of one block's transfer until the next read, so a few are enough.
+/// A buffer only waits from the end of one block's transfer until the next read, so a few are
+/// enough.
 const SPARE_BYTES_MAX: usize = 4 << 20;
 
 /// Empty buffers, the oldest first.

@@ -10,13 +10,15 @@ use mews_core::{effect::EffectId, node::StateFile};
 
 use crate::{disk::state_files::StateFiles, start::abort::AbortOnPanic};
 
-/// The queue of the thread. It needs no bound here: the node saves its layout only after the last save has ended. It
-/// saves its peers every few seconds at most, which is a few KiB each, even while a disk hangs.
+/// The queue of the thread. It needs no bound here: the node saves its layout only after the last
+/// save has ended. It saves its peers every few seconds at most, which is a few KiB each, even
+/// while a disk hangs.
 #[derive(Debug)]
 pub struct StateSaver(Sender<(EffectId, StateFile, Vec<u8>)>);
 
 impl StateSaver {
-    /// Starts the thread. It writes in the order of the calls, and reports each result. It ends with the last `StateSaver`.
+    /// Starts the thread. It writes in the order of the calls, and reports each result. It ends
+    /// with the last `StateSaver`.
     pub fn start(
         state: StateFiles,
         on_saved: impl Fn(EffectId, Result<(), String>) + Send + 'static,

@@ -1,7 +1,7 @@
 //! Bounds the threads that work on block files, and replaces them when a data directory stalls.
 //!
-//! The block store keeps later calls away from that directory. So it takes one set of threads for its reads and one for its
-//! writes at most, however long it hangs.
+//! The block store keeps later calls away from that directory. So it takes one set of threads for
+//! its reads and one for its writes at most, however long it hangs.
 
 use std::{
     io,
@@ -48,8 +48,8 @@ impl Workers {
         }
     }
 
-    /// Runs idempotent work. If a directory stalls meanwhile, new threads try without it. Work that needs that directory
-    /// fails only once it hangs.
+    /// Runs idempotent work. If a directory stalls meanwhile, new threads try without it. Work that
+    /// needs that directory fails only once it hangs.
     pub async fn run<R: Runtime, T, F>(
         &self,
         attempt: impl Fn(Arc<WorkerSet>) -> F,
@@ -59,7 +59,8 @@ impl Workers {
     {
         let mut sets = self.current.subscribe();
         let first = Arc::clone(&sets.borrow_and_update());
-        // The first attempt goes on, because on a disk that is only slow, each further one would be slow too.
+        // The first attempt goes on, because on a disk that is only slow, each further one would be
+        // slow too.
         let detour = async {
             wait_for_replacement(&mut sets).await;
             loop {
@@ -112,7 +113,8 @@ async fn wait_for_replacement(sets: &mut watch::Receiver<Arc<WorkerSet>>) {
     sets.changed().await.expect("the sender outlives its work");
 }
 
-/// Runs blocking work once it has a permit. The work keeps that, because a cancelled wait does not stop its thread.
+/// Runs blocking work once it has a permit. The work keeps that, because a cancelled wait does not
+/// stop its thread.
 pub async fn run_with_permit<T: Send + 'static>(
     runtime: &impl Runtime,
     permits: &Arc<Semaphore>,

@@ -1,4 +1,5 @@
-//! `mewsd export`: a run of a backup whose source is snapshots, or the directories of stopped nodes. `daemon::export` has its decisions.
+//! `mewsd export`: a run of a backup whose source is snapshots, or the directories of stopped
+//! nodes. `daemon::export` has its decisions.
 
 mod nodes;
 pub(crate) mod origin;
@@ -32,7 +33,8 @@ use crate::clock::read_wall_clock;
 use nodes::StoppedNodes;
 use source::ExportSource;
 
-/// Objects that are copied at a time. Each holds a block in memory, and more would make a hard disk seek.
+/// Objects that are copied at a time. Each holds a block in memory, and more would make a hard disk
+/// seek.
 const THREADS: usize = 4;
 
 /// The time between two lines of progress, if stderr is no terminal.
@@ -50,7 +52,8 @@ pub fn report_time(at: Moment) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the summary for stdout. Fails with the text for stderr unless the export is proven to be complete.
+/// Returns the summary for stdout. Fails with the text for stderr unless the export is proven to be
+/// complete.
 pub fn run_export(args: &ExportArgs, setups: &[Setup]) -> Result<String, String> {
     silence_redb_panics();
     let nodes = StoppedNodes::open(args, setups)?;

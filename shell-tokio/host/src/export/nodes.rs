@@ -1,4 +1,5 @@
-//! Opens the directories of stopped nodes, or the snapshots of running ones. Every file is opened for reading only.
+//! Opens the directories of stopped nodes, or the snapshots of running ones. Every file is opened
+//! for reading only.
 
 use std::{
     collections::BTreeMap,
@@ -60,7 +61,8 @@ pub(super) struct StoppedNodes {
     /// Sources and parts of them that cannot be used. Others may make up for them.
     unusable: Vec<String>,
     pub(super) data_dirs: Vec<String>,
-    /// Blocks from journals and databases, whose files may be missing. The size of a journal bounds them.
+    /// Blocks from journals and databases, whose files may be missing. The size of a journal bounds
+    /// them.
     unfiled_blocks: BTreeMap<Hash, Payload>,
     /// Keep daemons out until the export has ended.
     locks: Vec<File>,
@@ -84,7 +86,8 @@ fn parse_keys(bytes: &[u8]) -> Option<Vec<EncryptionKey>> {
     identity::parse_encryption_keys(&text::decode(bytes).ok()?)
 }
 
-/// Refuses a target inside of `source`, also through symbolic links, and also if it does not exist yet.
+/// Refuses a target inside of `source`, also through symbolic links, and also if it does not exist
+/// yet.
 fn check_target_outside(target: &Path, source: &Path) -> Result<(), String> {
     let absolute =
         std::path::absolute(target).map_err(|error| format!("{}: {error}", target.display()))?;
@@ -103,7 +106,8 @@ fn check_target_outside(target: &Path, source: &Path) -> Result<(), String> {
 /// The files of one database.
 struct DatabasePaths {
     file: PathBuf,
-    /// The directory with the node's ID, layout and keys. For a snapshot, it is the one above the snapshots.
+    /// The directory with the node's ID, layout and keys. For a snapshot, it is the one above the
+    /// snapshots.
     home: PathBuf,
     /// Whether the name of its folder is that of a snapshot: the time in it.
     snapshot_time: Option<Timestamp>,
@@ -126,7 +130,8 @@ impl DatabasePaths {
         Self { home: home.to_owned(), snapshot_time, file, is_chosen_by_time: false }
     }
 
-    /// The last snapshot of a node from before `time`. Layout and keys are the present ones, wherever the snapshot is.
+    /// The last snapshot of a node from before `time`. Layout and keys are the present ones,
+    /// wherever the snapshot is.
     fn find_by_time(setup: &Setup, time: Timestamp) -> Result<(String, Self), String> {
         let folder = choose_snapshot(Snapshots::new(setup).list_with_times(), time)?;
         let home = PathBuf::from(&setup.metadata_dir);
@@ -136,8 +141,8 @@ impl DatabasePaths {
 }
 
 impl StoppedNodes {
-    /// `setups` are the configurations that `args` names. Fails if no database can be used, or if a daemon runs and not
-    /// all of them are snapshots.
+    /// `setups` are the configurations that `args` names. Fails if no database can be used, or if a
+    /// daemon runs and not all of them are snapshots.
     pub(super) fn open(args: &ExportArgs, setups: &[Setup]) -> Result<Self, String> {
         let mut nodes = Self { data_dirs: args.data.clone(), ..Self::default() };
         let mut metadata = args.metadata.clone();

@@ -42,7 +42,8 @@ pub(super) fn check_room(
     ))
 }
 
-/// Fails unless the folder is new, or has only this snapshot. Later writes in it would win over those of the snapshot.
+/// Fails unless the folder is new, or has only this snapshot. Later writes in it would win over
+/// those of the snapshot.
 pub(super) fn check_earlier_runs(target: &str, time: &str, folder: &Folder) -> Result<(), String> {
     let runs = folder.list_runs().map_err(|error| error.to_string())?;
     let Some(last) = runs.last() else { return Ok(()) };

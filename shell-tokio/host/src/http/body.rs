@@ -29,7 +29,8 @@ pub struct IncomingBody<R: Runtime> {
 }
 
 impl<R: Runtime> IncomingBody<R> {
-    /// Blocks of the body use `memory`. An unread rest of at most `drain_max` bytes is read at the end.
+    /// Blocks of the body use `memory`. An unread rest of at most `drain_max` bytes is read at the
+    /// end.
     pub fn new(
         clock: Clock,
         body: Incoming,
@@ -100,7 +101,8 @@ impl<R: Runtime> IncomingBody<R> {
         }
     }
 
-    /// Reads and drops the rest of the body after the request, if it is short. Then the connection can be used again.
+    /// Reads and drops the rest of the body after the request, if it is short. Then the connection
+    /// can be used again.
     pub async fn drain(mut self) {
         let mut left = self.drain_max;
         while left > 0

@@ -148,7 +148,8 @@ impl<R: Runtime> BodyReader<R> {
         }
     }
 
-    /// Reserves the first block of a patient client before the first read, which sends `100 Continue`.
+    /// Reserves the first block of a patient client before the first read, which sends
+    /// `100 Continue`.
     async fn wait_for_admission(&mut self, tenant: Tenant, block: u32, inline: u32) {
         let bytes = self.chunker.next_buffer_size(block as usize);
         // A body of less than a block never waits again, so it delays no admitted upload.

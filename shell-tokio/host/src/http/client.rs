@@ -1,4 +1,5 @@
-//! The daemon's HTTP client, for webhooks, alerts and the ACME authority. It runs on any runtime, and follows no redirects.
+//! The daemon's HTTP client, for webhooks, alerts and the ACME authority. It runs on any runtime,
+//! and follows no redirects.
 
 use std::{error::Error, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
@@ -34,13 +35,15 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Why there is no response, for the log.
 type ClientError = Box<dyn Error + Send + Sync>;
 
-/// Trusts the certificates of the system, or those that the environment variable `SSL_CERT_FILE` names. Blocks while it
-/// reads them. If there are none, `explain_missing` turns the reason into the error.
+/// Trusts the certificates of the system, or those that the environment variable `SSL_CERT_FILE`
+/// names. Blocks while it reads them. If there are none, `explain_missing` turns the reason into
+/// the error.
 pub fn load_tls_connector(
     explain_missing: impl FnOnce(String) -> String,
 ) -> Result<TlsConnector, String> {
     let mut found = rustls_native_certs::load_native_certs();
-    // That library reports the errors of this file, but skips a certificate behind a byte order mark.
+    // That library reports the errors of this file, but skips a certificate behind a byte order
+    // mark.
     if let Some(Ok(pem)) = std::env::var_os("SSL_CERT_FILE").map(crate::start::config::read_text) {
         found.certs.extend(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
     }
@@ -55,7 +58,8 @@ pub fn load_tls_connector(
     Ok(Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into())
 }
 
-/// Connects to `HOST:PORT`, with TLS if there is a connector. `server` names the other end in the log.
+/// Connects to `HOST:PORT`, with TLS if there is a connector. `server` names the other end in the
+/// log.
 pub async fn open_connection<R: Runtime>(
     runtime: &R,
     server: &'static str,

@@ -47,8 +47,8 @@ impl ConnectionHandle {
     }
 }
 
-/// The reason for which the node has cut a connection, until the trace has it. A running request puts the reason into
-/// its own entry, which names the key and the object.
+/// The reason for which the node has cut a connection, until the trace has it. A running request
+/// puts the reason into its own entry, which names the key and the object.
 #[derive(Default)]
 pub struct PendingCut(Mutex<CutState>);
 

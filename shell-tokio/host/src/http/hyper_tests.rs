@@ -1,4 +1,5 @@
-//! Undocumented behaviour of hyper on which the host relies. `Cargo.toml` pins hyper's version for it.
+//! Undocumented behaviour of hyper on which the host relies. `Cargo.toml` pins hyper's version for
+//! it.
 
 use std::{
     convert::Infallible,
@@ -68,7 +69,8 @@ impl Write for SlowStream {
     }
 }
 
-/// A flush writes the outbox, whose bytes would otherwise land inside a head or an earlier response.
+/// A flush writes the outbox, whose bytes would otherwise land inside a head or an earlier
+/// response.
 #[test]
 fn hyper_flushes_the_stream_only_with_an_empty_buffer() {
     for is_vectored in [false, true] {

@@ -1,8 +1,9 @@
 //! The piece of a download that is being written.
 //!
-//! hyper never returns bytes that it has buffered, so a slow client would keep their memory. Therefore the stream
-//! writes a piece itself, while hyper's buffer is empty. hyper then gets as many bytes of filler to count them, and the
-//! stream skips these. So the task can take the rest of a piece back at any time, whatever the connection waits for.
+//! hyper never returns bytes that it has buffered, so a slow client would keep their memory.
+//! Therefore the stream writes a piece itself, while hyper's buffer is empty. hyper then gets as
+//! many bytes of filler to count them, and the stream skips these. So the task can take the rest of
+//! a piece back at any time, whatever the connection waits for.
 
 use std::{
     future::poll_fn,
@@ -21,8 +22,8 @@ use crate::{
     runtime::race,
 };
 
-/// hyper writes responses up to this length, together with their head. Like documents, they wait for their client outside
-/// the memory for blocks.
+/// hyper writes responses up to this length, together with their head. Like documents, they wait
+/// for their client outside the memory for blocks.
 pub const SHORT_RESPONSE_MAX: u64 = 64 << 10;
 
 static FILLER: [u8; 64 << 10] = [0; 64 << 10];
@@ -89,7 +90,8 @@ pub enum Outbox {
 }
 
 impl Outbox {
-    /// The next bytes for hyper. `None` if the task has ended, or sends more than `remaining` bytes.
+    /// The next bytes for hyper. `None` if the task has ended, or sends more than `remaining`
+    /// bytes.
     pub fn poll_bytes(
         &mut self,
         cx: &mut Context<'_>,
@@ -116,7 +118,8 @@ impl Outbox {
         }
     }
 
-    /// Ends the current piece, if any, once it has no rest. The result is the number of bytes to skip.
+    /// Ends the current piece, if any, once it has no rest. The result is the number of bytes to
+    /// skip.
     pub fn end_piece(&mut self, cx: &Context<'_>) -> usize {
         match std::mem::take(self) {
             Self::Writing { piece, written } => {

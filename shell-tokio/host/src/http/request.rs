@@ -108,8 +108,8 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
         if meta.expects_continue && meta.framing == Framing::None {
             self.idle.queue_continue();
         }
-        // Reading a short rest of a body keeps the connection open. A body that the client has not begun to send is not
-        // worth that.
+        // Reading a short rest of a body keeps the connection open. A body that the client has not
+        // begun to send is not worth that.
         let drain = match meta.framing {
             _ if meta.expects_continue => 0,
             Framing::Length(len) if len <= self.limits.drain_bytes => len,
@@ -194,7 +194,8 @@ impl<R: Runtime> RequestService<R> {
     }
 }
 
-/// An empty map, with the memory of this one if it has a usual size. An idle connection keeps that memory.
+/// An empty map, with the memory of this one if it has a usual size. An idle connection keeps that
+/// memory.
 fn recycle_headers(mut fields: HeaderMap) -> HeaderMap {
     /// The capacity for a request of an SDK: about 2.5 KiB.
     const USUAL_CAPACITY: usize = 24;
@@ -226,11 +227,13 @@ pub struct ResponseFuture<R: Runtime> {
     has_body: bool,
     /// Whether an unread rest of the request's body is read at the end.
     drains: bool,
-    /// The request's emptied map. The response reuses its memory, and hyper then reuses it for the next request.
+    /// The request's emptied map. The response reuses its memory, and hyper then reuses it for the
+    /// next request.
     spare_headers: HeaderMap,
 }
 
-/// Held from a request's arrival until its response is written. Then the connection waits for the next request.
+/// Held from a request's arrival until its response is written. Then the connection waits for the
+/// next request.
 struct BusyGuard<R: Runtime> {
     host: Arc<Host<R>>,
     _slot: Arc<ConnectionSlot>,
@@ -245,8 +248,8 @@ impl<R: Runtime> Drop for BusyGuard<R> {
 }
 
 impl<R: Runtime> ResponseFuture<R> {
-    /// Runs the work in the connection's own task, which saves waking another. An upload goes on in a task of its own, so
-    /// that one core hashes while another receives.
+    /// Runs the work in the connection's own task, which saves waking another. An upload goes on in
+    /// a task of its own, so that one core hashes while another receives.
     fn advance_serving(&mut self, cx: &mut Context<'_>) {
         self.serving.take_if(|serving| poll_catching_panic(serving.as_mut(), cx).is_ready());
         if self.has_body {
@@ -350,7 +353,8 @@ pub struct OutgoingBody<R: Runtime> {
     body: TaskResponseBody,
     /// Bytes still to come.
     remaining: u64,
-    /// Whether a body without a length has lost its task, and hyper has had its turn to write the last piece.
+    /// Whether a body without a length has lost its task, and hyper has had its turn to write the
+    /// last piece.
     is_breaking: bool,
     busy: BusyGuard<R>,
 }
@@ -358,7 +362,8 @@ pub struct OutgoingBody<R: Runtime> {
 /// The task ended before its body did, or sent more than it had declared. The connection is closed.
 const WRONG_LENGTH: &str = "the response's body was not as long as declared";
 
-/// The same for a body without a length. Otherwise, the client would take the white space for a success.
+/// The same for a body without a length. Otherwise, the client would take the white space for a
+/// success.
 const MISSING_END: &str = "the response's body has no end";
 
 impl<R: Runtime> OutgoingBody<R> {

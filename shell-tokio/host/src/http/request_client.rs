@@ -130,7 +130,8 @@ impl<R: Runtime> RequestClient<R> {
     /// Takes a place among the downloads, unless the request has one. False at their limit.
     pub(crate) fn admit_download(&mut self, host: &Host<R>, tenant: Tenant) -> bool {
         if self.download.is_none() {
-            // Visitors who arrive together would otherwise evict each other while their first blocks are loaded.
+            // Visitors who arrive together would otherwise evict each other while their first
+            // blocks are loaded.
             self.mark_proven(tenant);
             self.slot.handle.idle.mark_answered();
             let connection = self.slot.handle.clone();
@@ -139,7 +140,8 @@ impl<R: Runtime> RequestClient<R> {
         self.download.is_some()
     }
 
-    /// The first block of a response is urgent: during later loads, the client still reads from the kernel's buffer.
+    /// The first block of a response is urgent: during later loads, the client still reads from the
+    /// kernel's buffer.
     pub(crate) fn build_claim(&self, tenant: Tenant) -> Claim {
         let urgency = if self.stream.is_none() { Urgency::Urgent } else { Urgency::Normal };
         Claim { tenant, urgency }

@@ -43,7 +43,8 @@ const REFUSALS_MAX: usize = 64;
 /// Connections of visitors that were replaced, and are still closing.
 const REPLACED_MAX: usize = 64;
 
-/// How long a visitor waits for one of these to close. A burst is accepted faster than the replaced connections end.
+/// How long a visitor waits for one of these to close. A burst is accepted faster than the replaced
+/// connections end.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval between checks whether the node is ready to serve.
@@ -72,10 +73,11 @@ struct ConnectionLimits {
 }
 
 impl<R: Runtime> Server<R> {
-    /// Serves until `stop` becomes true, and gives requests in flight `grace_period` to finish. Returns the number of
-    /// connections that were cut off.
+    /// Serves until `stop` becomes true, and gives requests in flight `grace_period` to finish.
+    /// Returns the number of connections that were cut off.
     ///
-    /// The port is closed last. While requests are in flight, each new connection gets one response.
+    /// The port is closed last. While requests are in flight, each new connection gets one
+    /// response.
     pub async fn run(
         self: Arc<Self>,
         listener: R::Listener,
@@ -122,7 +124,8 @@ impl<R: Runtime> Server<R> {
         count_open()
     }
 
-    /// Waits until clients may be served. The Admin API serves at once, because the node may wait for an operator.
+    /// Waits until clients may be served. The Admin API serves at once, because the node may wait
+    /// for an operator.
     async fn wait_until_ready(&self) {
         let is_ready = || {
             let now = self.host.clock.now();
@@ -299,7 +302,8 @@ impl<R: Runtime> Server<R> {
         }
         let handle = slot.handle.clone();
         let idle = &handle.idle;
-        // Rare steps are boxed, because a future is as large as its largest step for its whole life.
+        // Rare steps are boxed, because a future is as large as its largest step for its whole
+        // life.
         let stream = match &self.tls {
             None => MaybeTlsStream::Plain(stream),
             Some(tls) => {
@@ -329,7 +333,8 @@ impl<R: Runtime> Server<R> {
             is_secure: self.tls.is_some(),
         };
         let mut connection = http1::Builder::new()
-            // The stream enforces the time limits, with one timer for each connection instead of each request.
+            // The stream enforces the time limits, with one timer for each connection instead of
+            // each request.
             .header_read_timeout(None)
             .keep_alive(!is_late)
             .max_headers(self.limits.header_count)

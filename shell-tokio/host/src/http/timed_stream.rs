@@ -1,5 +1,5 @@
-//! A connection's stream, with deadlines. Clients that send no request, send their head slowly, or do not read their
-//! response must not keep a connection for ever.
+//! A connection's stream, with deadlines. Clients that send no request, send their head slowly, or
+//! do not read their response must not keep a connection for ever.
 
 use std::{
     future::poll_fn,
@@ -44,7 +44,8 @@ pub struct IdleTracker(Arc<IdleState>);
 #[derive(Default)]
 struct IdleState {
     since: AtomicU64,
-    /// Whether a part of the last response is unsent. hyper drops a response once it has buffered its last block.
+    /// Whether a part of the last response is unsent. hyper drops a response once it has buffered
+    /// its last block.
     writing: AtomicBool,
     /// While `writing`: since when the stream has accepted no bytes.
     blocked_since: AtomicU64,
@@ -153,8 +154,8 @@ impl IdleTracker {
         self.0.has_body_begun.load(Ordering::Relaxed)
     }
 
-    /// Makes the stream send `100 Continue`, which hyper omits for a request without a body. Without it, some releases
-    /// of botocore misread the next response on the connection.
+    /// Makes the stream send `100 Continue`, which hyper omits for a request without a body.
+    /// Without it, some releases of botocore misread the next response on the connection.
     pub fn queue_continue(&self) {
         self.0.continue_left.store(CONTINUE_RESPONSE.len(), Ordering::Relaxed);
     }
@@ -201,8 +202,8 @@ impl IdleTracker {
     }
 }
 
-/// A client's stream with deadlines for heads and writes. [`IncomingBody`](super::body::IncomingBody) has the deadline for
-/// bodies.
+/// A client's stream with deadlines for heads and writes.
+/// [`IncomingBody`](super::body::IncomingBody) has the deadline for bodies.
 pub struct TimedStream<R: Runtime> {
     stream: MaybeTlsStream<R>,
     clock: Clock,
@@ -258,8 +259,8 @@ impl<R: Runtime> TimedStream<R> {
         Ok(())
     }
 
-    /// Closes the sending side and reads the rest of the input, within bounds. Otherwise a reset could destroy the last
-    /// response before the client reads it.
+    /// Closes the sending side and reads the rest of the input, within bounds. Otherwise a reset
+    /// could destroy the last response before the client reads it.
     pub async fn close_lingering(mut self) {
         let limit = self.limits.linger_timeout;
         let read = async {
@@ -448,7 +449,8 @@ impl<R: Runtime> Write for TimedStream<R> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // hyper flushes only with an empty buffer (see `hyper_tests`), so these bytes cannot land inside an earlier response.
+        // hyper flushes only with an empty buffer (see `hyper_tests`), so these bytes cannot land
+        // inside an earlier response.
         while let Some(rest) = self.idle.unsent_continue() {
             match ready!(self.as_mut().poll_write(cx, rest))? {
                 0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
@@ -471,7 +473,8 @@ impl<R: Runtime> Write for TimedStream<R> {
             }
         }
         if self.flush_outbox(cx)?.is_ready() {
-            // If hyper has found nothing to read during the request, it reads again only when it is woken.
+            // If hyper has found nothing to read during the request, it reads again only when it is
+            // woken.
             return Poll::Ready(self.check_head_deadline(cx));
         }
         if self.is_write_overdue(cx) {

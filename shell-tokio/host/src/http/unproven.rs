@@ -30,8 +30,8 @@ impl<C> UnprovenLimiter<C> {
         self.0.lock().evict_idle(places, idle_min, idle_time)
     }
 
-    /// Admits a connection. Drop its entry once the connection has proven itself, or has ended. Also returns a
-    /// connection to close, if there are too many: see [`UnprovenConnections::add`].
+    /// Admits a connection. Drop its entry once the connection has proven itself, or has ended.
+    /// Also returns a connection to close, if there are too many: see [`UnprovenConnections::add`].
     pub fn admit(
         &self,
         from: IpAddr,

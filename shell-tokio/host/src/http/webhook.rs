@@ -1,4 +1,5 @@
-//! Delivers events to webhooks, over connections that stay open. It knows only the addresses of the configuration.
+//! Delivers events to webhooks, over connections that stay open. It knows only the addresses of the
+//! configuration.
 
 use std::{collections::BTreeMap, time::Duration};
 

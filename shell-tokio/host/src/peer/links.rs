@@ -110,8 +110,9 @@ impl<R: Runtime> Links<R> {
         self.0.lock().get(&link).filter(|link| link.is_relayed).cloned()
     }
 
-    /// Sends a request and waits for the response. Dropping the future cancels the request. While it still waits for
-    /// room for its `memory`, it fails with [`PeerError::Busy`] as soon as `abandoned` is ready.
+    /// Sends a request and waits for the response. Dropping the future cancels the request. While
+    /// it still waits for room for its `memory`, it fails with [`PeerError::Busy`] as soon as
+    /// `abandoned` is ready.
     pub(crate) async fn send_request(
         &self,
         clock: Clock,
@@ -186,7 +187,8 @@ pub(crate) async fn call_peer<R: Runtime>(
         }
     };
     let completion = match answer {
-        // Many compressed blocks can arrive at once, and each verification needs the memory of a plain one.
+        // Many compressed blocks can arrive at once, and each verification needs the memory of a
+        // plain one.
         Ok(message) if !message.payload.is_empty() => {
             let verify = move || rpc::to_completion(expected, Ok(message));
             let verified = run_with_permit(&host.runtime, &host.blocks.hash_permits, verify).await;
@@ -259,11 +261,12 @@ enum LinkPrefix {
     Done,
 }
 
-/// Steps of a connection before it lets other tasks run: it reads 1 MiB at most in these. If the network is faster than the
-/// cipher, the socket never makes it wait.
+/// Steps of a connection before it lets other tasks run: it reads 1 MiB at most in these. If the
+/// network is faster than the cipher, the socket never makes it wait.
 const STEPS_PER_YIELD: usize = 16;
 
-/// Requests up to this size begin in the connection's loop. Longer ones would delay it, to verify a block or decode rows.
+/// Requests up to this size begin in the connection's loop. Longer ones would delay it, to verify a
+/// block or decode rows.
 const INLINE_REQUEST_MAX: usize = 2 << 10;
 
 /// The loop of a connection.
@@ -436,7 +439,8 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
                     peer.and_then(|peer| node.link_to(peer)) == end.id()
                 });
                 self.rtt_samples = self.rtt_samples.saturating_add(1);
-                // Nodes may have several connections at first. Later measurements include the queues of a busy link.
+                // Nodes may have several connections at first. Later measurements include the
+                // queues of a busy link.
                 if self.rtt_samples == 2 && is_in_use {
                     self.log_buffer_hint(rtt);
                 }
@@ -507,7 +511,8 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
                     drive_task(&served.host, task, None).await;
                     drop(served);
                 });
-                // Most reads end here, without a task of the runtime, and their responses share one write.
+                // Most reads end here, without a task of the runtime, and their responses share one
+                // write.
                 let mut cx = Context::from_waker(Waker::noop());
                 if is_short && poll_catching_panic(serving.as_mut(), &mut cx).is_ready() {
                     return;
@@ -551,7 +556,8 @@ impl<R: Runtime> Drop for LinkLoop<'_, R> {
     }
 }
 
-/// A peer's request while it is served. Dropping it sends the response, even if the task has panicked.
+/// A peer's request while it is served. Dropping it sends the response, even if the task has
+/// panicked.
 struct ServedRequest<R: Runtime> {
     host: Arc<Host<R>>,
     link: Arc<Link<R>>,

@@ -17,17 +17,17 @@ use mews_core::{
     wire::{Message, WireError},
 };
 
-/// Connections during their handshake. Each costs a few KiB and ends after ten seconds at most, while a handshake needs
-/// some round trips. One more closes the oldest.
+/// Connections during their handshake. Each costs a few KiB and ends after ten seconds at most,
+/// while a handshake needs some round trips. One more closes the oldest.
 pub const HANDSHAKES_MAX: usize = 64;
 
-/// Open connections accepted from other nodes. Members of the cluster have one each, or two for a moment. This allows
-/// for more nodes than any cluster has, but limits a faulty member.
+/// Open connections accepted from other nodes. Members of the cluster have one each, or two for a
+/// moment. This allows for more nodes than any cluster has, but limits a faulty member.
 pub const ACCEPTED_LINKS_MAX: usize = 1024;
 
-/// Effects that continue after the end of their task, in total. Other limits bound their memory: the upload buffers for
-/// blocks, the windows of the connections for messages. Only those in the writer's queue can outlast a peer's timeout.
-/// Without a permit, a task waits for its effects.
+/// Effects that continue after the end of their task, in total. Other limits bound their memory:
+/// the upload buffers for blocks, the windows of the connections for messages. Only those in the
+/// writer's queue can outlast a peer's timeout. Without a permit, a task waits for its effects.
 pub const DETACHED_EFFECTS_MAX: usize = 4096;
 
 /// Bytes in one read from a peer's socket at most: four records.
@@ -97,8 +97,8 @@ impl From<io::Error> for CloseReason {
     }
 }
 
-/// One end of a connection, as the node knows it. `H` is a permit for one of [`HANDSHAKES_MAX`], `P` one for [`ACCEPTED_LINKS_MAX`].
-/// Both are released on drop.
+/// One end of a connection, as the node knows it. `H` is a permit for one of [`HANDSHAKES_MAX`],
+/// `P` one for [`ACCEPTED_LINKS_MAX`]. Both are released on drop.
 pub struct LinkEnd<H, P> {
     address: String,
     /// `None` until the node has assigned an id.
@@ -128,8 +128,8 @@ impl<H, P> LinkEnd<H, P> {
         self.id
     }
 
-    /// Reports the end of the handshake. `register` registers a new id in the same step in which the node learns it, so
-    /// that the first call through it finds the connection.
+    /// Reports the end of the handshake. `register` registers a new id in the same step in which
+    /// the node learns it, so that the first call through it finds the connection.
     pub fn report_up(
         &mut self,
         node: &mut Node,

@@ -1,4 +1,5 @@
-//! Keeps the limits of a connection current. They change with the settings, the layout and the time of day.
+//! Keeps the limits of a connection current. They change with the settings, the layout and the time
+//! of day.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +15,8 @@ pub(super) struct LimitsPoller {
 }
 
 impl LimitsPoller {
-    /// Asks the node if it is time. Call it before sending; an idle connection needs no timer for it.
+    /// Asks the node if it is time. Call it before sending; an idle connection needs no timer for
+    /// it.
     pub fn poll<R: Runtime>(
         &mut self,
         host: &Arc<Host<R>>,

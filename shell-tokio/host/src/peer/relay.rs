@@ -1,7 +1,7 @@
 //! Forwards the bytes of relayed connections. `node::membership::relay` in the core arranges them.
 //!
-//! A leg begins with a greeting: `MEWR` and the ticket. The relay has sent its preamble by then, as on any connection,
-//! and the leg skips that. All further bytes are those of the other end.
+//! A leg begins with a greeting: `MEWR` and the ticket. The relay has sent its preamble by then, as
+//! on any connection, and the leg skips that. All further bytes are those of the other end.
 
 use std::{
     collections::BTreeMap,
@@ -87,7 +87,8 @@ impl<R: Runtime> Default for Relay<R> {
 }
 
 impl<R: Runtime> Relay<R> {
-    /// Joins an admitted leg with the other one. The task of the first one moves the bytes, until either leg ends.
+    /// Joins an admitted leg with the other one. The task of the first one moves the bytes, until
+    /// either leg ends.
     pub async fn join_leg(
         &self,
         host: &Arc<Host<R>>,

@@ -1,5 +1,5 @@
-//! Backpressure for requests to a peer. Callers wait: otherwise, many requests at once would fail if the peer is far
-//! away.
+//! Backpressure for requests to a peer. Callers wait: otherwise, many requests at once would fail
+//! if the peer is far away.
 
 use mews_core::{
     effect::PeerError,
@@ -12,14 +12,15 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::runtime::race;
 
-/// The slots of a request without a payload. With fewer, a block of 1 MiB and its head would take the room of two.
+/// The slots of a request without a payload. With fewer, a block of 1 MiB and its head would take
+/// the room of two.
 const SLOTS_PER_STREAM: usize = 8;
 
 /// Short blocks of clients that need not wait for long ones.
 const SHORT_BLOCK_SLOTS: usize = 4;
 
-/// The requests of each class that are queued or not yet answered. Together, they stay within the bounds beyond which a
-/// [`Connection`](mews_core::wire::Connection) refuses requests.
+/// The requests of each class that are queued or not yet answered. Together, they stay within the
+/// bounds beyond which a [`Connection`](mews_core::wire::Connection) refuses requests.
 pub struct RequestLimiter {
     free: [Semaphore; 4],
     slots: [usize; 4],
@@ -37,7 +38,8 @@ impl RequestLimiter {
         }
     }
 
-    /// Waits for the slots of a request of `len` bytes, in order of arrival. Dropping the permit frees them.
+    /// Waits for the slots of a request of `len` bytes, in order of arrival. Dropping the permit
+    /// frees them.
     pub async fn acquire(
         &self,
         priority: Priority,
@@ -69,9 +71,9 @@ fn bytes_per_slot(priority: Priority) -> usize {
         / SLOTS_PER_STREAM
 }
 
-/// A window in flight, and a quarter of one behind it, which keeps the network busy. More would hold memory for a
-/// replica that lags behind. Its slots must run out before an upload runs out of memory, because the upload gives up
-/// only the copies that still wait for slots.
+/// A window in flight, and a quarter of one behind it, which keeps the network busy. More would
+/// hold memory for a replica that lags behind. Its slots must run out before an upload runs out of
+/// memory, because the upload gives up only the copies that still wait for slots.
 fn count_slots(priority: Priority, uploads: usize) -> usize {
     let window = SLOTS_PER_STREAM * usize::from(STREAMS_MAX[priority as usize]);
     let most = window + window / 4;

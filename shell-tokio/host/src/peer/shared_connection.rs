@@ -1,4 +1,5 @@
-//! A connection to a peer, shared by the tasks that send and serve requests and the loop that moves its bytes.
+//! A connection to a peer, shared by the tasks that send and serve requests and the loop that moves
+//! its bytes.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,7 +16,8 @@ use mews_core::{
 
 use crate::mutex::Mutex;
 
-/// The connection. `W` receives a response. `S` is the task that serves a request; dropping it cancels the task.
+/// The connection. `W` receives a response. `S` is the task that serves a request; dropping it
+/// cancels the task.
 pub struct SharedConnection<W, S> {
     state: Mutex<ConnectionState<W, S>>,
 }
@@ -109,7 +111,8 @@ impl<W, S> SharedConnection<W, S> {
         }
     }
 
-    /// Responds to a request of the peer, and returns the task that served it. Wake the loop after that.
+    /// Responds to a request of the peer, and returns the task that served it. Wake the loop after
+    /// that.
     pub fn respond(&self, now: Now, stream: StreamId, message: Message) -> Option<S> {
         let mut state = self.state.lock();
         let serving = state.serving.remove(&stream)?;
@@ -122,8 +125,8 @@ impl<W, S> SharedConnection<W, S> {
         self.state.lock().connection.handle_input(now, input)
     }
 
-    /// Runs timeouts, passes events to `handle` and appends to `output`. Returns the next deadline. After an error,
-    /// [`SharedConnection::close`] the connection.
+    /// Runs timeouts, passes events to `handle` and appends to `output`. Returns the next deadline.
+    /// After an error, [`SharedConnection::close`] the connection.
     pub fn process_events(
         &self,
         now: impl Fn() -> Now,
@@ -168,7 +171,8 @@ impl<W, S> SharedConnection<W, S> {
         self.state.lock().closing = true;
     }
 
-    /// Closes the connection. Returns the reason, unless the caller knows a better one, and the last events.
+    /// Closes the connection. Returns the reason, unless the caller knows a better one, and the
+    /// last events.
     pub fn close(&self) -> (WireError, Vec<LinkEvent<W, S>>) {
         let mut state = self.state.lock();
         let error = state.connection.close();
@@ -358,7 +362,8 @@ mod tests {
         }
         exchange_until_idle(&mut ends);
         assert_eq!(ends[1].log, ["server is not wanted"]);
-        // The second one was cancelled before its task was set: the task is returned, to be dropped.
+        // The second one was cancelled before its task was set: the task is returned, to be
+        // dropped.
         assert_eq!(ends[1].shared.set_serving_task(asked[1], "late"), Some("late"));
         assert_eq!(ends[1].shared.respond(Now::default(), asked[0], text_message("so")), None);
         exchange_until_idle(&mut ends);

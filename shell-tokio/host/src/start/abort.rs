@@ -13,15 +13,15 @@ use crate::disk::if_found;
 
 static MARKER: OnceLock<PathBuf> = OnceLock::new();
 
-/// Lets an abort leave a marker in this directory, because a service manager may restart the daemon unnoticed. Returns
-/// whether the previous process has left one.
+/// Lets an abort leave a marker in this directory, because a service manager may restart the daemon
+/// unnoticed. Returns whether the previous process has left one.
 pub fn record_aborts_in(meta: &Path) -> io::Result<bool> {
     let marker = MARKER.get_or_init(|| meta.join(plan::ABORT_MARKER));
     Ok(if_found(fs::remove_file(marker))?.is_some())
 }
 
-/// Ends the process if it is dropped by a panic that began after its creation. For threads and steps that the process
-/// needs.
+/// Ends the process if it is dropped by a panic that began after its creation. For threads and
+/// steps that the process needs.
 #[derive(Debug)]
 pub struct AbortOnPanic {
     name: &'static str,

@@ -2,8 +2,8 @@
 
 use std::io;
 
-/// See [`count_malloc_arenas`](mews_core::daemon::bounds::ResourceLimits::count_malloc_arenas). Call it before any thread
-/// starts. An operator's `MALLOC_ARENA_MAX` takes precedence.
+/// See [`count_malloc_arenas`](mews_core::daemon::bounds::ResourceLimits::count_malloc_arenas).
+/// Call it before any thread starts. An operator's `MALLOC_ARENA_MAX` takes precedence.
 #[cfg(target_env = "gnu")]
 pub fn limit_malloc_arenas(count: usize) {
     if std::env::var_os("MALLOC_ARENA_MAX").is_none() && !mews_local::glibc::limit_arenas(count) {
@@ -14,7 +14,8 @@ pub fn limit_malloc_arenas(count: usize) {
 #[cfg(not(target_env = "gnu"))]
 pub fn limit_malloc_arenas(_count: usize) {}
 
-/// Starts a thread that returns freed memory to the system. By itself, glibc returns only the end of an arena.
+/// Starts a thread that returns freed memory to the system. By itself, glibc returns only the end
+/// of an arena.
 #[cfg(target_env = "gnu")]
 pub(super) fn spawn_trimmer() -> io::Result<()> {
     use std::{thread, time::Duration};

@@ -35,7 +35,8 @@ pub enum ConfigError {
     Problems(ConfigErrors),
 }
 
-/// Reads a configuration file, with the environment and the files that it refers to. Reports all mistakes at once.
+/// Reads a configuration file, with the environment and the files that it refers to. Reports all
+/// mistakes at once.
 pub fn read(path: &str) -> Result<ValidConfig, ConfigError> {
     let base = match recall_base(path) {
         // A complete file needs nothing from its directory.
@@ -112,8 +113,8 @@ fn read_file_with_mode(path: &str) -> std::io::Result<SecretFile> {
     Ok(SecretFile { text: read_text(path)?, mode })
 }
 
-/// Lists everything about a setup's directories that would keep a daemon from starting, and adds other findings to `notes`.
-/// Changes nothing.
+/// Lists everything about a setup's directories that would keep a daemon from starting, and adds
+/// other findings to `notes`. Changes nothing.
 pub fn check_paths(setup: &Setup, notes: &mut Vec<String>) -> Result<Vec<String>, StartupError> {
     let explain = |key: &str, path: &str| {
         check_access(path, true).err().map(|it| format!("{key}: {}", it.explain(path)))

@@ -21,7 +21,8 @@ impl CopyCheck {
         Self { folder: setup.quickstart_dir.clone(), listed }
     }
 
-    /// Fails with the refusal if `dir` is in the original of this folder. Writes nothing, and may hang with the disk.
+    /// Fails with the refusal if `dir` is in the original of this folder. Writes nothing, and may
+    /// hang with the disk.
     pub(super) fn check_dir(&self, dir: &str) -> Result<(), String> {
         let Some(folder) = self.folder.as_deref().map(Path::new) else { return Ok(()) };
         for other in Path::new(dir).ancestors().skip(1) {
@@ -41,8 +42,8 @@ impl CopyCheck {
         Ok(())
     }
 
-    /// The counterpart of `dir` in `folder`, if `folder` has inherited that path from the configuration in `other`. A path
-    /// that only `folder` names is the operator's choice.
+    /// The counterpart of `dir` in `folder`, if `folder` has inherited that path from the
+    /// configuration in `other`. A path that only `folder` names is the operator's choice.
     fn find_unused_copy(
         &self,
         folder: &Path,

@@ -175,7 +175,8 @@ pub async fn run<R: Runtime>(
     }
 }
 
-/// Accepts other nodes. The default port of quickstart, `loopback`, opens to other machines once these are invited.
+/// Accepts other nodes. The default port of quickstart, `loopback`, opens to other machines once
+/// these are invited.
 async fn serve_rpc_port<R: Runtime>(
     host: Arc<Host<R>>,
     mut listener: R::Listener,

@@ -1,4 +1,5 @@
-//! The data directories at a start: their locks, their contents, and the owner files that name their node and database.
+//! The data directories at a start: their locks, their contents, and the owner files that name
+//! their node and database.
 
 use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path, sync::Arc};
 
@@ -224,7 +225,8 @@ fn claim_dir(dir: &DataDir) -> Result<Option<DirLock>, ClaimError> {
     }
 }
 
-/// `None` for a missing or torn file. An unreadable one is an error: the node would take another node's blocks for orphans.
+/// `None` for a missing or torn file. An unreadable one is an error: the node would take another
+/// node's blocks for orphans.
 pub(crate) fn read_owner(dir: &str) -> io::Result<Option<DataDirOwner>> {
     let path = Path::new(dir).join(plan::OWNER_FILE);
     let add_name =
@@ -233,7 +235,8 @@ pub(crate) fn read_owner(dir: &str) -> io::Result<Option<DataDirOwner>> {
     Ok(bytes.and_then(|bytes| DataDirOwner::parse(str::from_utf8(&bytes).ok()?)))
 }
 
-/// Fails if a data directory belongs to another node or database than the metadata directory `meta`.
+/// Fails if a data directory belongs to another node or database than the metadata directory
+/// `meta`.
 pub(super) fn check_owner(meta: &str, dir: &str) -> Result<(), String> {
     let read = |dir| read_owner(dir).map_err(|error| format!("cannot use {dir}: {error}"));
     let Some(owner) = read(dir)? else { return Ok(()) };

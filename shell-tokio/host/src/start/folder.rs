@@ -63,7 +63,8 @@ pub(super) fn find_own_config(dir: &str) -> Option<String> {
     let path = Path::new(dir).join(plan::CONFIG_FILE);
     match path.symlink_metadata() {
         Err(error) if mews_local::is_absence(&error) => None,
-        // Reading a dangling link or a failing disk refuses the start, because the node would lack its options.
+        // Reading a dangling link or a failing disk refuses the start, because the node would lack
+        // its options.
         Ok(_) | Err(_) => Some(path.display().to_string()),
     }
 }

@@ -1,4 +1,5 @@
-//! Tests of `quickstart` and `join` in a directory with a configuration file or an interrupted join.
+//! Tests of `quickstart` and `join` in a directory with a configuration file or an interrupted
+//! join.
 
 use std::fs;
 

@@ -16,7 +16,8 @@ use mews_local::{User, find_folder_user, find_node_user};
 
 use super::{config::read_text, folder};
 
-/// Under `sudo`, continues as the user of the node. A new node, and one that root has started last, stay with root.
+/// Under `sudo`, continues as the user of the node. A new node, and one that root has started last,
+/// stay with root.
 pub(super) fn assume_owner(invocation: &Invocation) -> Result<(), String> {
     if !mews_local::is_root() || is_start_of_service(invocation) {
         return Ok(());
@@ -29,8 +30,8 @@ pub(super) fn assume_owner(invocation: &Invocation) -> Result<(), String> {
     Ok(())
 }
 
-/// The manager of a service has chosen its user. Root may be needed for ports or secrets, although the files belong to
-/// another user, as all do on exFAT or NFS.
+/// The manager of a service has chosen its user. Root may be needed for ports or secrets, although
+/// the files belong to another user, as all do on exFAT or NFS.
 fn is_start_of_service(invocation: &Invocation) -> bool {
     let is_usual_start = match invocation {
         Invocation::Start(args) => !args.adopt_data,
@@ -102,7 +103,8 @@ fn find_system_user(dir: &str) -> Option<User> {
     User::find_owner(Path::new(plan::SYSTEM_DIR))
 }
 
-/// The user of the target's last run, if that is the node's user. No other one could read the node's files.
+/// The user of the target's last run, if that is the node's user. No other one could read the
+/// node's files.
 fn find_user_of_export(args: &ExportArgs) -> Option<User> {
     let last_write = mews_backup::Folder::locate_last_write(Path::new(&args.target))?;
     let writer = User::find_file_owner(&last_write)?;

@@ -1,4 +1,5 @@
-//! `mewsd join`: fetches and stores the secrets of a cluster before the node starts, and asks for a role afterwards.
+//! `mewsd join`: fetches and stores the secrets of a cluster before the node starts, and asks for a
+//! role afterwards.
 
 use std::{
     fs,
@@ -108,8 +109,8 @@ fn save_own_address(meta: &Path, address: String) -> Result<(), StartupError> {
     saved.map_err(startup_error(&files.path(StateFile::Keyring)))
 }
 
-/// Gets the secrets, unless the node has joined before. Without a token, it continues an interrupted join. Blocks: no
-/// other task runs yet.
+/// Gets the secrets, unless the node has joined before. Without a token, it continues an
+/// interrupted join. Blocks: no other task runs yet.
 async fn seek_admission<'a, R: Runtime>(
     setup: &'a Setup,
     store_dir: &StoreDir,

@@ -22,8 +22,8 @@ use crate::{
     start::{config::read_text, process},
 };
 
-/// If it has to change the node's file, the program starts again, and repeats the join with that file. So the node never
-/// runs with other options than at its next start.
+/// If it has to change the node's file, the program starts again, and repeats the join with that
+/// file. So the node never runs with other options than at its next start.
 pub(super) fn adopt_options(
     setup: &Setup,
     theirs: Option<&StoreOptions>,
@@ -46,8 +46,8 @@ pub(super) fn adopt_options(
     Ok(())
 }
 
-/// Returns what it has added. A file that may not be changed, as in many containers, does not stop the join: the
-/// difference becomes a problem.
+/// Returns what it has added. A file that may not be changed, as in many containers, does not stop
+/// the join: the difference becomes a problem.
 fn copy_options(path: &Path, theirs: &StoreOptions) -> Result<Option<String>, StartupError> {
     let name = path.display();
     let opened = open_incomplete_file(path, theirs).unwrap_or_else(|error| {

@@ -1,5 +1,5 @@
-//! Waits for the data disks that were not mounted at the start, and for new ones that replace a disk in use.
-//! USB disks and network shares often come late.
+//! Waits for the data disks that were not mounted at the start, and for new ones that replace a
+//! disk in use. USB disks and network shares often come late.
 
 use std::{collections::BTreeSet, sync::Arc, thread, time::Duration};
 
@@ -59,7 +59,8 @@ pub(super) fn spawn_watcher(
     Ok(found)
 }
 
-/// Whether the disk has appeared. Fails if a start might be refused, which would end a node that works.
+/// Whether the disk has appeared. Fails if a start might be refused, which would end a node that
+/// works.
 pub(super) fn is_ready(setup: &Setup, dir: &DataDir) -> Result<bool, String> {
     let policy = probe::read_policy(setup).map_err(|error| error.to_string())?;
     let is_in_place = |dir: &DataDir| {

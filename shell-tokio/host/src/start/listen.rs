@@ -10,8 +10,9 @@ use socket2::{Domain, Socket, Type};
 
 use crate::system;
 
-/// Connections that the kernel has accepted and the daemon has not; the kernel has a bound of its own. The standard
-/// library's queue of 128 is too short for a client that opens all its connections at once.
+/// Connections that the kernel has accepted and the daemon has not; the kernel has a bound of its
+/// own. The standard library's queue of 128 is too short for a client that opens all its
+/// connections at once.
 const LISTEN_BACKLOG: i32 = 1024;
 
 const ANY_IPV6: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
@@ -20,7 +21,8 @@ const ANY_IPV6: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 pub fn open_listener(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
     let listener = bind_with_fallback(address, bind_socket)?;
     let mut bound = listener.local_addr()?;
-    // With `net.ipv6.conf.all.disable_ipv6`, as in many containers, `[::]` works and `[::1]` does not.
+    // With `net.ipv6.conf.all.disable_ipv6`, as in many containers, `[::]` works and `[::1]` does
+    // not.
     if bound.ip() == ANY_IPV6 && UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
         bound = SocketAddr::from((Ipv4Addr::UNSPECIFIED, bound.port()));
     }

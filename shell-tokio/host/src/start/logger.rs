@@ -63,7 +63,8 @@ impl Log for StderrLogger {
     fn flush(&self) {}
 }
 
-/// systemd names the device and the inode of its stream, because a process with another stderr may inherit the variable.
+/// systemd names the device and the inode of its stream, because a process with another stderr may
+/// inherit the variable.
 static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
     let stderr = rustix::fs::fstat(io::stderr());

@@ -12,7 +12,8 @@ use socket2::SockRef;
 
 use crate::system;
 
-/// `OPEN_MAX` of macOS, which refuses a higher limit of open files although its maximum is "unlimited".
+/// `OPEN_MAX` of macOS, which refuses a higher limit of open files although its maximum is
+/// "unlimited".
 const OPEN_FILES_FALLBACK: u64 = 10_240;
 
 pub fn random_bytes<const N: usize>() -> Result<[u8; N], StartupError> {
@@ -49,8 +50,8 @@ pub fn has_aes() -> bool {
     }
 }
 
-/// Prepares a connection: small messages are sent at once, and the kernel buffers at most `unsent` bytes beside those in
-/// flight. Fails mostly because the other end has disconnected.
+/// Prepares a connection: small messages are sent at once, and the kernel buffers at most `unsent`
+/// bytes beside those in flight. Fails mostly because the other end has disconnected.
 pub fn configure_socket(socket: &impl AsFd, unsent: u32) -> io::Result<()> {
     let socket = SockRef::from(socket);
     // Without this option, a stall is noticed later. Some sandboxes lack it.

@@ -42,8 +42,8 @@ impl DiskInitializer {
     }
 }
 
-/// Whether these are the `meta` and `data` of one folder on one device. Any other directory may be the mount point of
-/// a missing disk.
+/// Whether these are the `meta` and `data` of one folder on one device. Any other directory may be
+/// the mount point of a missing disk.
 pub(super) fn is_beside_metadata(meta: &str, dir: &str) -> bool {
     let meta = resolve_path(Path::new(meta));
     let meta = Path::new(&meta);

@@ -1,4 +1,5 @@
-//! Takes back what a refused first start has created. An empty `./mews-data` would hide the node of the system.
+//! Takes back what a refused first start has created. An empty `./mews-data` would hide the node of
+//! the system.
 
 use std::{
     fs,
@@ -35,7 +36,8 @@ impl NewFolder {
         Some(Self { meta, files, dirs })
     }
 
-    /// Leaves everything once the node has a key, which a cluster may know. Never removes a directory with contents.
+    /// Leaves everything once the node has a key, which a cluster may know. Never removes a
+    /// directory with contents.
     pub(super) fn remove_if_unused(self, refusal: &StartupError) {
         let mut marks = [plan::NODE_KEY, plan::JOINING_FILE].into_iter();
         let is_unused = marks.all(|name| is_missing(&self.meta.join(name)));

@@ -43,8 +43,8 @@ pub(super) fn read_policy(setup: &Setup) -> Result<DirPolicy, StartupError> {
     Ok(DirPolicy { has_database: has_database(meta)?, has_other_copies: copies > 1 })
 }
 
-/// Runs `work` for all data directories at once. `None` for one that hangs, if the node may start without it.
-/// Fails, and skips `work` there, if a directory is in the original of a copied folder.
+/// Runs `work` for all data directories at once. `None` for one that hangs, if the node may start
+/// without it. Fails, and skips `work` there, if a directory is in the original of a copied folder.
 pub(super) fn visit_data_dirs<T: Send + 'static>(
     setup: &Setup,
     policy: DirPolicy,

@@ -36,7 +36,8 @@ use crate::{
     },
 };
 
-/// The `main` of the daemon `name`: reads the command line, starts the log, and runs the daemon until it ends.
+/// The `main` of the daemon `name`: reads the command line, starts the log, and runs the daemon
+/// until it ends.
 pub fn main(
     name: &str,
     build: Build<'static>,
@@ -51,7 +52,8 @@ pub fn main(
     ExitCode::from(if written.is_ok() { code } else { args::EXIT_FAILED })
 }
 
-/// Runs the program again in this process, which needs no service manager. Returns only if that fails.
+/// Runs the program again in this process, which needs no service manager. Returns only if that
+/// fails.
 pub(super) fn restart(program: io::Result<PathBuf>) -> StartupError {
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
@@ -163,7 +165,8 @@ fn run_command(
     Ok(String::new())
 }
 
-/// Says that a command without `--dir` uses the node of the system, or fails with the reason why it cannot.
+/// Says that a command without `--dir` uses the node of the system, or fails with the reason why it
+/// cannot.
 fn announce_system_node(invocation: &Invocation) -> Result<(), String> {
     if matches!(invocation, Invocation::Join(..)) && mews_local::has_package_config() {
         return Err(PACKAGE_JOINS_BY_SETUP.to_owned());
@@ -300,8 +303,8 @@ fn add_environment(name: &str, mut setup: Setup) -> Result<Setup, Exit> {
     Ok(setup)
 }
 
-/// Checks a configuration and the files that it refers to. Service managers run this check before each start, so it is
-/// no stricter than that.
+/// Checks a configuration and the files that it refers to. Service managers run this check before
+/// each start, so it is no stricter than that.
 fn check_config(name: &str, path: &str) -> Result<String, Exit> {
     let ValidConfig { setup, mut warnings, .. } = read_config_for_start(name, path)?;
     let problems = config::check_paths(&setup, &mut warnings)
@@ -316,7 +319,8 @@ fn read_config(name: &str, path: &str) -> Result<ValidConfig, Exit> {
     config::read(path).map_err(|error| explain_config_error(name, error))
 }
 
-/// Each error in the configuration names its file. If that is unreadable, the text begins with the daemon's name.
+/// Each error in the configuration names its file. If that is unreadable, the text begins with the
+/// daemon's name.
 fn explain_config_error(name: &str, error: ConfigError) -> Exit {
     match error {
         ConfigError::File(error) => Exit::from_startup_error(name, &error),
@@ -367,7 +371,8 @@ fn read_target(name: &str, store: RestoreTarget) -> Result<Setup, Exit> {
     Ok(match store {
         RestoreTarget::Quickstart(quickstart) => {
             let path = folder::find_own_config(&quickstart.dir);
-            // Not for any other directory: that may be a copy, whose last start names the file of the original.
+            // Not for any other directory: that may be a copy, whose last start names the file of
+            // the original.
             if path.is_none()
                 && mews_local::is_system_dir(&quickstart.dir)
                 && let Some(config) = folder::find_config(&quickstart.dir).map_err(failed)?

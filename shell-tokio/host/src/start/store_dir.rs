@@ -107,8 +107,8 @@ pub(super) fn write_if_changed(path: &Path, text: &str) -> Result<(), StartupErr
 }
 
 impl StoreDir {
-    /// Checks the directories, creates missing ones and locks all. Fails if they have foreign contents, or if another
-    /// daemon uses them.
+    /// Checks the directories, creates missing ones and locks all. Fails if they have foreign
+    /// contents, or if another daemon uses them.
     pub fn open(setup: &Setup) -> Result<Self, StartupError> {
         let home = setup.quickstart_dir.as_ref().map(PathBuf::from);
         if let Some(home) = &home {
@@ -258,7 +258,8 @@ impl StoreDir {
         StartupError::from_store_error(error, |error| self.database_error(error))
     }
 
-    /// Replaces a damaged database by its readable rows, and returns a report. Keeps the damaged file beside it.
+    /// Replaces a damaged database by its readable rows, and returns a report. Keeps the damaged
+    /// file beside it.
     pub fn salvage(setup: &Setup, now: Timestamp) -> Result<String, StartupError> {
         let database = Path::new(&setup.metadata_dir).join(plan::DATABASE);
         // Before anything is created at a mistyped path.
@@ -267,10 +268,11 @@ impl StoreDir {
         Starter::new(&store_dir, setup, RESTORE_CACHE_BYTES)?.salvage_by_command(now)
     }
 
-    /// Replaces the database by a snapshot, or by a database that an earlier restore has kept. Keeps the current one
-    /// beside it. The next start knows that an older database was restored. Creates missing directories, and returns a
-    /// report. If there is no sound database of that name, nothing changes. The same holds if the
-    /// restore could lose the writes of a new cluster, unless it `is_forced`.
+    /// Replaces the database by a snapshot, or by a database that an earlier restore has kept.
+    /// Keeps the current one beside it. The next start knows that an older database was restored.
+    /// Creates missing directories, and returns a report. If there is no sound database of that
+    /// name, nothing changes. The same holds if the restore could lose the writes of a new cluster,
+    /// unless it `is_forced`.
     pub fn restore(
         setup: &Setup,
         from: &str,
@@ -302,8 +304,9 @@ impl StoreDir {
         secret.ok_or_else(|| StartupError::RpcSecret { path: path.display().to_string() })
     }
 
-    /// Adds the keys in the metadata directory: beside the option `encryption_key`, they still decrypt what they have
-    /// encrypted. Quickstart creates one if it has none, but not in place of a lost one that objects need.
+    /// Adds the keys in the metadata directory: beside the option `encryption_key`, they still
+    /// decrypt what they have encrypted. Quickstart creates one if it has none, but not in place of
+    /// a lost one that objects need.
     fn add_encryption_keys(
         &self,
         keys: &mut Vec<EncryptionKey>,
@@ -338,7 +341,8 @@ impl StoreDir {
     }
 }
 
-/// Makes these the first encryption keys in a metadata directory. Its other keys stay, because objects may need them.
+/// Makes these the first encryption keys in a metadata directory. Its other keys stay, because
+/// objects may need them.
 pub(super) fn add_key_lines(meta: &Path, keys: &str) -> Result<(), StartupError> {
     let path = meta.join(plan::ENCRYPTION_KEY);
     let present = if_found(read_text(&path)).map_err(startup_error(&path))?.unwrap_or_default();
@@ -396,7 +400,8 @@ pub(crate) fn open_private_file(path: &Path) -> std::io::Result<File> {
     options.read(true).write(true).create(true).truncate(false).mode(plan::SECRET_MODE).open(path)
 }
 
-/// Ends on drop. Closing the file is not enough while a child process, such as `alert_command`, is being started.
+/// Ends on drop. Closing the file is not enough while a child process, such as `alert_command`, is
+/// being started.
 #[derive(Debug)]
 pub(super) struct DirLock(pub(super) File);
 

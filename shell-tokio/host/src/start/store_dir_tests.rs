@@ -74,7 +74,8 @@ pub(crate) fn open_node(setup: &Setup) -> Result<(StoreDir, OpenedNode), String>
     Ok((store_dir, opened))
 }
 
-/// Replaces a file by a link to itself. Each access then fails, even for root, and not with "not found".
+/// Replaces a file by a link to itself. Each access then fails, even for root, and not with "not
+/// found".
 pub(super) fn make_unreadable(path: &std::path::Path) {
     crate::disk::if_found(fs::remove_file(path)).unwrap();
     std::os::unix::fs::symlink(path, path).unwrap();
@@ -505,7 +506,8 @@ fn two_daemons_cannot_share_a_data_directory() {
     assert!(open_node(&setup).is_err());
 }
 
-/// Stores one block durably and defers another, whose hash it returns. `None` if the file system defers no blocks.
+/// Stores one block durably and defers another, whose hash it returns. `None` if the file system
+/// defers no blocks.
 pub(super) fn leave_block_in_journal(home: &TestHome) -> Option<Hash> {
     let node = home.open_ok();
     let blocks = ["durable", "deferred"].map(|text| encode_block(text.into(), None));

@@ -27,7 +27,8 @@ use super::CacheHit;
 /// The flag for writes that bypass the page cache.
 pub const DIRECT_IO: Option<OFlags> = Some(OFlags::DIRECT);
 
-/// The flag for reads that leave a file's access time unchanged. Only its owner and root may use it.
+/// The flag for reads that leave a file's access time unchanged. Only its owner and root may use
+/// it.
 pub const KEEP_ACCESS_TIME: OFlags = OFlags::NOATIME;
 
 /// Its `f_type`, from statfs(2).
@@ -53,7 +54,8 @@ pub fn open_for_syncs(dir: &Path) -> io::Result<Option<File>> {
     is_reliable.then(|| File::open(dir)).transpose()
 }
 
-/// Syncs the whole file system of a directory. Fails if it has lost a write since the last call, or since its opening.
+/// Syncs the whole file system of a directory. Fails if it has lost a write since the last call, or
+/// since its opening.
 pub fn sync_file_system(dir: &File) -> io::Result<()> {
     rustix::fs::syncfs(dir)?;
     // `syncfs` may report success for a file system that errors have shut down or made read-only.
@@ -68,7 +70,8 @@ pub fn drop_from_page_cache(path: &Path) -> io::Result<()> {
     Ok(fadvise(File::open(path)?, 0, None, Advice::DontNeed)?)
 }
 
-/// The same for the beginning of an open file. The kernel drops only whole folios, which have up to 2 MiB.
+/// The same for the beginning of an open file. The kernel drops only whole folios, which have up to
+/// 2 MiB.
 pub fn drop_first_page_from_cache(file: &File) -> io::Result<()> {
     Ok(fadvise(file, 0, std::num::NonZeroU64::new(2 << 20), Advice::DontNeed)?)
 }
@@ -116,7 +119,8 @@ pub fn has_unsent_bytes(socket: &Socket) -> io::Result<bool> {
     Ok(ready == 0)
 }
 
-/// The largest buffer that the kernel gives a TCP connection, in bytes; `None` if it does not say so.
+/// The largest buffer that the kernel gives a TCP connection, in bytes; `None` if it does not say
+/// so.
 pub fn read_tcp_buffer_max() -> Option<u64> {
     let largest = |setting: &str| -> Option<u64> {
         let sizes = fs::read_to_string(format!("/proc/sys/net/ipv4/{setting}")).ok()?;
@@ -125,7 +129,8 @@ pub fn read_tcp_buffer_max() -> Option<u64> {
     Some(largest("tcp_wmem")?.min(largest("tcp_rmem")?))
 }
 
-/// The bytes of memory that this process may use: those of the machine, or the limit of its container or service.
+/// The bytes of memory that this process may use: those of the machine, or the limit of its
+/// container or service.
 #[allow(clippy::useless_conversion, reason = "on 32-bit machines it is one")]
 pub fn measure_memory() -> u64 {
     let info = rustix::system::sysinfo();
@@ -144,11 +149,13 @@ fn read_memory_limit(root: &Path) -> Option<u64> {
     total.into_iter().chain(group).min()
 }
 
-/// The smallest memory limit of a process's cgroups and of those above them. `groups` is its file `cgroup`.
+/// The smallest memory limit of a process's cgroups and of those above them. `groups` is its file
+/// `cgroup`.
 fn read_cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     let read_limit = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-        // Version 2 has one hierarchy. Version 1 has one for each set of controllers, in a folder of their names.
+        // Version 2 has one hierarchy. Version 1 has one for each set of controllers, in a folder
+        // of their names.
         let files: &[&str] = match controllers {
             "" => &["memory.max", "memory.high"],
             _ if controllers.split(',').any(|name| name == "memory") => &["memory.limit_in_bytes"],

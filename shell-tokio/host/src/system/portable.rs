@@ -18,7 +18,8 @@ pub const DIRECT_IO: Option<OFlags> = None;
 /// Only the options of a mount keep access times unchanged.
 pub const KEEP_ACCESS_TIME: OFlags = OFlags::empty();
 
-/// The commands that print the bytes of memory, on macOS and on FreeBSD. The call behind them needs `unsafe`.
+/// The commands that print the bytes of memory, on macOS and on FreeBSD. The call behind them needs
+/// `unsafe`.
 const MEMORY_COMMANDS: [(&str, &[&str]); 2] =
     [("/usr/sbin/sysctl", &["-n", "hw.memsize"]), ("/sbin/sysctl", &["-n", "hw.physmem"])];
 

@@ -1,7 +1,8 @@
 //! An ACME client (RFC 8555). The core decides what to order.
 //!
-//! `instant-acme` 0.8 does not fit. It polls with the timer of tokio, which `mewsd-smol` lacks, and its errors drop the
-//! `Retry-After` of a rate limit. Adapters for both would replace the code that it saves.
+//! `instant-acme` 0.8 does not fit. It polls with the timer of tokio, which `mewsd-smol` lacks, and
+//! its errors drop the `Retry-After` of a rate limit. Adapters for both would replace the code that
+//! it saves.
 
 use std::time::{Duration, Instant};
 
@@ -204,7 +205,8 @@ fn parse_problem(response: &Response<Bytes>) -> AcmeError {
     AcmeError { retry_after: parse_retry_after(response), ..AcmeError::new(kind, detail) }
 }
 
-/// The header has seconds or a date. A date counts from the response's `Date`, because this machine's clock may be wrong.
+/// The header has seconds or a date. A date counts from the response's `Date`, because this
+/// machine's clock may be wrong.
 fn parse_retry_after(response: &Response<Bytes>) -> Option<Duration> {
     let text = find_header(response, RETRY_AFTER)?;
     if let Ok(seconds) = text.parse() {
@@ -360,7 +362,8 @@ impl<R: Runtime> AcmeSession<R> {
             let mut renewal = payload.clone();
             renewal["replaces"] = json!(id);
             match self.post(&url, Some(&renewal)).await {
-                // An interrupted order has replaced the certificate already, or it belongs to an earlier account.
+                // An interrupted order has replaced the certificate already, or it belongs to an
+                // earlier account.
                 Err(error)
                     if error.kind == AcmeErrorKind::Refused && error.retry_after.is_none() =>
                 {

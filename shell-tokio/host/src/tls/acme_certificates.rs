@@ -1,4 +1,5 @@
-//! The cluster's certificates by ACME: rows of the database, chosen by the domain that a client names.
+//! The cluster's certificates by ACME: rows of the database, chosen by the domain that a client
+//! names.
 
 use std::{
     collections::BTreeMap,

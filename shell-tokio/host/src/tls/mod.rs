@@ -62,7 +62,8 @@ pub struct TlsAcceptor {
 
 /// Why a connection has no TLS.
 pub enum TlsAcceptError<R: Runtime> {
-    /// The client has sent something else. Its connection is still open, and the first byte is read.
+    /// The client has sent something else. Its connection is still open, and the first byte is
+    /// read.
     Plain(R::Stream),
     /// The connection was a TLS-ALPN-01 challenge, which ends with the handshake.
     AcmeChallenge,
@@ -130,7 +131,8 @@ impl TlsAcceptor {
     }
 }
 
-/// Waits for the first certificate of a domain, while one is being ordered. The caller has a limit for the handshake.
+/// Waits for the first certificate of a domain, while one is being ordered. The caller has a limit
+/// for the handshake.
 async fn wait_for_certificate<R: Runtime>(
     host: &Arc<Host<R>>,
     issued: &AcmeCertificates,

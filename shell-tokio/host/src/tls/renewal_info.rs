@@ -25,7 +25,8 @@ fn parse_sequence(der: &[u8]) -> Option<Vec<TaggedDerValue>> {
     split_elements(split_elements(der)?.first()?.value())
 }
 
-/// The name by which the authority knows the first certificate of a chain: its key's ID, and the serial number.
+/// The name by which the authority knows the first certificate of a chain: its key's ID, and the
+/// serial number.
 pub fn find_certificate_id(chain: &str) -> Option<String> {
     let certificate = CertificateDer::from_pem_slice(chain.as_bytes()).ok()?;
     let fields = split_elements(parse_sequence(&certificate)?.first()?.value())?;

@@ -1,4 +1,5 @@
-//! The OpenAPI document: compared with the daemon's behaviour, and used to generate a client and requests.
+//! The OpenAPI document: compared with the daemon's behaviour, and used to generate a client and
+//! requests.
 
 use std::{
     collections::BTreeSet,
@@ -141,7 +142,8 @@ fn admin_calls_require_the_documented_parameters(binary: &Path) {
     }
 }
 
-/// The fields that a call accepts at some place in its body, as listed in the error for an unknown one.
+/// The fields that a call accepts at some place in its body, as listed in the error for an unknown
+/// one.
 fn list_accepted_fields(
     daemon: &Daemon,
     path: &str,
@@ -154,8 +156,8 @@ fn list_accepted_fields(
     expected.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// Compares a schema and its nested schemas with the fields that the call accepts. `at` puts a value at the schema's
-/// place.
+/// Compares a schema and its nested schemas with the fields that the call accepts. `at` puts a
+/// value at the schema's place.
 fn assert_schema_matches(
     daemon: &Daemon,
     document: &Value,

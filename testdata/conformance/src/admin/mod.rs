@@ -20,7 +20,8 @@ pub fn root_token(daemon: &Daemon) -> String {
     token.trim().to_owned()
 }
 
-/// Makes a call `METHOD CALL?QUERY` with this token and an optional body. Returns the status and the answer.
+/// Makes a call `METHOD CALL?QUERY` with this token and an optional body. Returns the status and
+/// the answer.
 pub fn call_admin(
     daemon: &Daemon,
     token: Option<&str>,

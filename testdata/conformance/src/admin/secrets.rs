@@ -16,7 +16,8 @@ test_both_daemons! {
     no_call_records_a_secret_in_any_argument,
 }
 
-/// Bodies of this schema with `text` in each string: one with the required fields, and one for each further field.
+/// Bodies of this schema with `text` in each string: one with the required fields, and one for each
+/// further field.
 fn build_bodies(document: &Value, schema: &Value, text: &str) -> Vec<Value> {
     let build = |schema: &Value| build_bodies(document, schema, text);
     if let Some(path) = schema["$ref"].as_str() {
@@ -82,7 +83,8 @@ fn no_call_records_a_secret_in_any_argument(binary: &Path) {
         let send = |query: &str, body| {
             call_admin(daemon, Some(&token), &format!("{method} {name}{query}"), body);
         };
-        // One form shows whether a text is logged. All forms go to the bodies of changes, which are recorded.
+        // One form shows whether a text is logged. All forms go to the bodies of changes, which are
+        // recorded.
         let secret = &secrets[0];
         let bodies = build_bodies(&document, schema, secret);
         assert_eq!(bodies.is_empty(), !call.takes_body(), "{name}");

@@ -173,7 +173,8 @@ fn documented_restore_args(dir: &str, snapshot: &str) -> Vec<String> {
     words.chain(["--dir".to_owned(), dir.to_owned()]).collect()
 }
 
-/// Automatic snapshots follow the configuration file. An earlier setting determines how many are kept.
+/// Automatic snapshots follow the configuration file. An earlier setting determines how many are
+/// kept.
 fn automatic_snapshots_follow_the_configuration(binary: &Path) {
     let daemon = &mut Daemon::start(binary);
     keep_one_snapshot(daemon);

@@ -1,4 +1,5 @@
-//! Backups over several runs: those that earlier releases have begun, access keys, and the question about a deletion.
+//! Backups over several runs: those that earlier releases have begun, access keys, and the question
+//! about a deletion.
 
 use std::{fs, path::Path, process::Command};
 
@@ -102,8 +103,8 @@ fn check_sample_with_open_question(release: Release) {
     assert_eq!(confirmed["deletions"], serde_json::json!([]));
 }
 
-/// Checks the buckets `photos` and `plain`, which each sample has, after their restore. Then the site
-/// continues the backup.
+/// Checks the buckets `photos` and `plain`, which each sample has, after their restore. Then the
+/// site continues the backup.
 fn check_and_continue_sample(site: &Site, backup: String) {
     site.run_ok(&["key", "info", "sample"]);
     for bucket in ["photos", "plain"] {

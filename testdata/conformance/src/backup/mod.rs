@@ -59,7 +59,8 @@ impl Site {
         command
     }
 
-    /// Runs `mews`, which must end with this code, and print `part`. Returns all that it has printed.
+    /// Runs `mews`, which must end with this code, and print `part`. Returns all that it has
+    /// printed.
     fn expect(&self, args: &[&str], code: i32, part: &str) -> String {
         let output = self.command(args).output().expect("mews runs");
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

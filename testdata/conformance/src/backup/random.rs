@@ -1,6 +1,8 @@
-//! The property of backups: whatever the store has, and however runs are interrupted, a restore gives an equal store.
+//! The property of backups: whatever the store has, and however runs are interrupted, a restore
+//! gives an equal store.
 //!
-//! The modules add an owner and a world, who act between and during runs. [`checks`] has what must hold then.
+//! The modules add an owner and a world, who act between and during runs. [`checks`] has what must
+//! hold then.
 
 mod checks;
 pub(crate) mod clock;
@@ -77,7 +79,8 @@ const LOCK_HEADERS: [(&str, &str); 2] = [
     ("x-amz-object-lock-retain-until-date", "2099-01-01T00:00:00Z"),
 ];
 
-/// Each with its bucket. They follow the first objects, some of which they would have refused or changed.
+/// Each with its bucket. They follow the first objects, some of which they would have refused or
+/// changed.
 const SETTINGS: [(&str, &str, &str); 7] = [
     (
         "plain",

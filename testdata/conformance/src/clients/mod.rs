@@ -29,7 +29,8 @@ use crate::{
 /// A client's key for its objects, of 32 bytes.
 const CUSTOMER_KEY: &str = "the key of one client, 32 bytes.";
 
-/// The timeout of a client. The slowest is the browser, which takes over five minutes on a busy machine.
+/// The timeout of a client. The slowest is the browser, which takes over five minutes on a busy
+/// machine.
 const CLIENT_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// The length of the file for multipart uploads.
@@ -332,7 +333,8 @@ impl ClientScript {
         assert!(succeeded, "{self:?}: {status:?}\n{text}\nThe daemon:\n{}", daemon.output());
     }
 
-    /// The script's command, without the machine's configuration: no proxy, no credentials, no certificates.
+    /// The script's command, without the machine's configuration: no proxy, no credentials, no
+    /// certificates.
     fn command(self, work: &Path) -> Command {
         let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients");
         // The clients under test come before the machine's own.

@@ -1,8 +1,9 @@
-//! Fetches the clients from package registries into the build folder. Nothing is installed on the machine.
+//! Fetches the clients from package registries into the build folder. Nothing is installed on the
+//! machine.
 //!
-//! `requirements.txt` and `package-lock.json` in `testdata/clients` pin the versions; those of Debian's packages depend
-//! on its release. Each kind is fetched once for each set of pins. A lock protects this, because tests run
-//! concurrently. A test fails if its client cannot be fetched.
+//! `requirements.txt` and `package-lock.json` in `testdata/clients` pin the versions; those of
+//! Debian's packages depend on its release. Each kind is fetched once for each set of pins. A lock
+//! protects this, because tests run concurrently. A test fails if its client cannot be fetched.
 
 use std::{
     fs::{self, File},
@@ -106,8 +107,8 @@ fn unpack_debian_packages(folder: &Path, names: &[&str]) -> Result<(), String> {
         run_command(&mut apt, "Debian (apt-get download)")
     };
     if download(&[]).is_err() {
-        // A fresh container has no package lists. They go into the build folder, because tests must not change the
-        // machine's.
+        // A fresh container has no package lists. They go into the build folder, because tests must
+        // not change the machine's.
         let lists = folder.join("lists");
         fs::create_dir_all(lists.join("partial")).map_err(|error| error.to_string())?;
         let lists = [format!("-oDir::State::lists={}", lists.display())];

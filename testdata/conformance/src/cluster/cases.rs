@@ -197,7 +197,8 @@ fn assert_unavailable(node: &Daemon) {
     }
 }
 
-/// Real clients, each using another node of a mixed cluster, get the same answers as from a single node.
+/// Real clients, each using another node of a mixed cluster, get the same answers as from a single
+/// node.
 #[test]
 #[ignore = "needs Python and Node"]
 fn each_node_serves_a_real_client() {

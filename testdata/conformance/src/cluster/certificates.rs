@@ -1,4 +1,5 @@
-//! TLS certificates by ACME, from Pebble, the test server of Let's Encrypt. Its packages have the name `pebble`.
+//! TLS certificates by ACME, from Pebble, the test server of Let's Encrypt. Its packages have the
+//! name `pebble`.
 
 use std::{
     fs,
@@ -21,13 +22,15 @@ pub(super) const DOMAIN: &str = "s3.example.org";
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Enough for three attempts. The layout change of a new cluster may cancel the first, and the second needs port 80.
+/// Enough for three attempts. The layout change of a new cluster may cancel the first, and the
+/// second needs port 80.
 const ORDER_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// The authority, and a name server for it that gives all domains the address of the third node.
 struct Pebble {
     dir: TempDir,
-    /// The HTTPS addresses of the ACME directory, and of the endpoint that serves the root certificate.
+    /// The HTTPS addresses of the ACME directory, and of the endpoint that serves the root
+    /// certificate.
     addresses: [SocketAddr; 2],
     processes: Vec<Child>,
 }

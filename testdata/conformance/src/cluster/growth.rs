@@ -3,8 +3,8 @@
 use super::{Cluster, load::WrittenObjects};
 use crate::{lifecycle::expect_exit, programs};
 
-/// Five nodes in three zones. One loses its disks, and a new one replaces it. Then a zone is added. Clients continue
-/// meanwhile, and afterwards every node has all data.
+/// Five nodes in three zones. One loses its disks, and a new one replaces it. Then a zone is added.
+/// Clients continue meanwhile, and afterwards every node has all data.
 #[test]
 #[ignore = "runs a cluster"]
 fn nodes_are_replaced_and_added_under_load() {

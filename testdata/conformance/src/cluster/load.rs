@@ -99,7 +99,8 @@ impl WrittenObjects {
         }
     }
 
-    /// Writes and reads through each of these nodes while `meanwhile` runs: at least one object each.
+    /// Writes and reads through each of these nodes while `meanwhile` runs: at least one object
+    /// each.
     pub fn run_under_load(&mut self, by: &[&Daemon], name: &str, meanwhile: impl FnOnce()) {
         let over = AtomicBool::new(false);
         let all = Mutex::new(Self::default());

@@ -1,5 +1,5 @@
-//! Several daemons as a cluster on one machine: real processes with configuration files, administrated with `mews`. The
-//! network between them can partition nodes.
+//! Several daemons as a cluster on one machine: real processes with configuration files,
+//! administrated with `mews`. The network between them can partition nodes.
 
 mod cases;
 mod certificates;
@@ -40,8 +40,9 @@ pub use net::ProxyNet;
 
 use crate::{daemon::Daemon, programs};
 
-/// The maximum time until a cluster has settled. A sync begins within seconds, and there is hardly any data.
-/// A hand-over after a loss takes two runs of the job `offload`, which are a minute apart.
+/// The maximum time until a cluster has settled. A sync begins within seconds, and there is hardly
+/// any data. A hand-over after a loss takes two runs of the job `offload`, which are a minute
+/// apart.
 const SETTLE_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// The maximum number of nodes in a cluster, including removed ones.
@@ -90,7 +91,8 @@ fn random_bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// The loopback addresses of one cluster, 127.A.B.0/24. No other test takes their ports while a node is down.
+/// The loopback addresses of one cluster, 127.A.B.0/24. No other test takes their ports while a
+/// node is down.
 #[derive(Clone, Copy, Debug)]
 struct Subnet([u8; 2]);
 
@@ -102,8 +104,8 @@ impl Default for Subnet {
 }
 
 impl Subnet {
-    /// A node's own address. Connections come from 127.0.0.1, where only the proxies listen. So a node that guesses the
-    /// address of another one from its connection and its port finds nothing.
+    /// A node's own address. Connections come from 127.0.0.1, where only the proxies listen. So a
+    /// node that guesses the address of another one from its connection and its port finds nothing.
     fn address(self, node: usize) -> IpAddr {
         let last = u8::try_from(node + 1).expect("few nodes");
         IpAddr::V4(Ipv4Addr::new(127, self.0[0], self.0[1], last))
@@ -130,8 +132,8 @@ pub fn mixed_nodes() -> [(PathBuf, &'static str); 3] {
 }
 
 impl Cluster {
-    /// A cluster with one node for each binary, in these zones, with up to three copies. It has grown from a quickstart with
-    /// the first binary, and has settled.
+    /// A cluster with one node for each binary, in these zones, with up to three copies. It has
+    /// grown from a quickstart with the first binary, and has settled.
     pub fn start(nodes: &[(PathBuf, &str)]) -> Self {
         Self::start_with(nodes, ExtraConfig::default())
     }
@@ -249,9 +251,11 @@ impl Cluster {
         }
     }
 
-    /// Waits until a node has compared its tables with the others', and has fetched all missing blocks.
+    /// Waits until a node has compared its tables with the others', and has fetched all missing
+    /// blocks.
     pub fn wait_until_healed(&self, node: usize) {
-        // A sync begins as soon as the others are connected. The next one is only due ten minutes later.
+        // A sync begins as soon as the others are connected. The next one is only due ten minutes
+        // later.
         self.wait_until(|| {
             let workers = self.run_cli(node, &["json-api", "ListWorkers", "null"]);
             let parsed: Value = serde_json::from_str(&workers).expect("JSON");

@@ -1,7 +1,8 @@
-//! The network between nodes: a proxy in front of each, which can partition the node from the others.
+//! The network between nodes: a proxy in front of each, which can partition the node from the
+//! others.
 //!
-//! A proxy identifies the client of a connection by the operating system's tables: the socket's inode, and the process
-//! that has it open.
+//! A proxy identifies the client of a connection by the operating system's tables: the socket's
+//! inode, and the process that has it open.
 
 use std::{
     fs,
@@ -78,7 +79,8 @@ impl ProxyNet {
         drop(self.0.changed.wait_while(self.lock(), is_cut));
     }
 
-    /// Opens a proxy in front of `node`, which will listen at `target`. Returns the proxy's address.
+    /// Opens a proxy in front of `node`, which will listen at `target`. Returns the proxy's
+    /// address.
     pub fn start_proxy(&self, node: usize, target: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
@@ -142,7 +144,8 @@ impl ProxyNet {
     }
 }
 
-/// The inode of the socket from one address of 127.0.0.1 to another. Connections to other addresses may have the same port.
+/// The inode of the socket from one address of 127.0.0.1 to another. Connections to other addresses
+/// may have the same port.
 fn find_socket_inode(from: SocketAddr, to: SocketAddr) -> Option<u64> {
     let table = fs::read_to_string("/proc/net/tcp").expect("Linux has such a table");
     let ends = [from, to].map(|address| format!("0100007F:{:04X}", address.port()));

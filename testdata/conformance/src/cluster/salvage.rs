@@ -12,7 +12,8 @@ const PAGE_BYTES: usize = 4096;
 /// Enough rows that the damaged page has none of those that a start reads.
 const OBJECTS: usize = 200;
 
-/// The type and the entry count of a page. With its assertions, redb checks them when it opens the file.
+/// The type and the entry count of a page. With its assertions, redb checks them when it opens the
+/// file.
 const HEADER_BYTES: usize = 4;
 
 /// The first byte of a page with rows.

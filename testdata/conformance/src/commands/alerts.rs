@@ -20,8 +20,8 @@ test_both_daemons! {
     strict_health_fails_for_a_warning,
 }
 
-/// Returns its URL, and the head and the body of each request. It redirects `/moved`, answers `/small` as ntfy does, and
-/// `/ping/unknown` as Healthchecks does.
+/// Returns its URL, and the head and the body of each request. It redirects `/moved`, answers
+/// `/small` as ntfy does, and `/ping/unknown` as Healthchecks does.
 fn start_receiver() -> (String, Receiver<(String, String)>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let url = format!("http://{}", listener.local_addr().expect("its address"));

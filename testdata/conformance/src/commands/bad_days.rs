@@ -16,7 +16,8 @@ use crate::{daemon::Daemon, metrics::read_metric, programs, signed};
 const KEY: &str = "cat.jpg";
 static BODY: [u8; 100_000] = [7; 100_000];
 
-/// The nodes `home`, `parents` and `office`, as the tutorial makes them, with three copies of an object.
+/// The nodes `home`, `parents` and `office`, as the tutorial makes them, with three copies of an
+/// object.
 pub(super) fn start_three_homes() -> [CliRunner; 3] {
     let home = CliRunner::start(&programs::mewsd());
     assert_eq!(signed::put(&home.daemon, KEY, &BODY).status, 200);
@@ -84,7 +85,8 @@ impl CliRunner {
             .collect()
     }
 
-    /// Runs a command at a terminal. The operator accepts each plan, and takes choices of these kinds.
+    /// Runs a command at a terminal. The operator accepts each plan, and takes choices of these
+    /// kinds.
     fn answer_at_terminal(&self, args: &[&str], kinds: &[ChoiceKind]) -> (Option<i32>, String) {
         converse(self, args, |shown| {
             if shown.ends_with("[y/N] ") {

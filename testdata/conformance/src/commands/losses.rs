@@ -1,4 +1,5 @@
-//! Risks of data loss are refused or reported: a lost journal, a removed disk, a missing encryption key.
+//! Risks of data loss are refused or reported: a lost journal, a removed disk, a missing encryption
+//! key.
 
 use std::{
     cell::Cell,
@@ -29,7 +30,8 @@ static BODY: [u8; 20_000] = [7; 20_000];
 const ADMIN_SECTION: &str = "[admin]\napi_bind_addr = \"127.0.0.1:0\"";
 
 impl CliRunner {
-    /// Waits until the output of a command is as expected. A job collects what it shows every few seconds.
+    /// Waits until the output of a command is as expected. A job collects what it shows every few
+    /// seconds.
     fn wait_for_output(&self, args: &[&str], is_expected: impl Fn(&str) -> bool) {
         let end = Instant::now() + Duration::from_mins(2);
         loop {
@@ -42,7 +44,8 @@ impl CliRunner {
         }
     }
 
-    /// Sends a request with these headers, which must succeed. Returns the ID of the version, if any.
+    /// Sends a request with these headers, which must succeed. Returns the ID of the version, if
+    /// any.
     fn send_ok(
         &self,
         method: &str,

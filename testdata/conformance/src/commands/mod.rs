@@ -40,7 +40,8 @@ use serde_json::Value;
 
 use crate::{daemon::Daemon, programs};
 
-/// Commands for any S3 endpoint, which [`tools`](crate::tools) and [`imports`](crate::imports) run against both daemons.
+/// Commands for any S3 endpoint, which [`tools`](crate::tools) and [`imports`](crate::imports) run
+/// against both daemons.
 const S3_TOOL_COMMANDS: [&str; 4] = ["bench", "doctor s3", "import garage", "import s3"];
 
 /// Runs `mews` beside a daemon.
@@ -92,7 +93,8 @@ impl CliRunner {
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("mews {args:?}: {error}\n{text}"))
     }
 
-    /// Runs a command that must fail with this exit code, and whose output on stderr must contain `part`.
+    /// Runs a command that must fail with this exit code, and whose output on stderr must contain
+    /// `part`.
     fn expect_err(&self, args: &[&str], code: i32, part: &str) {
         let output = self.output(args);
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -108,7 +110,8 @@ fn read_files(folder: &str) -> Vec<String> {
     files.map(|path| fs::read_to_string(path).expect("text")).collect()
 }
 
-/// Each command with a help text begins a list of arguments in this module, or in [`backup`](crate::backup).
+/// Each command with a help text begins a list of arguments in this module, or in
+/// [`backup`](crate::backup).
 #[test]
 fn every_command_has_a_test() {
     let files = [read_files("src/commands"), read_files("src/backup")].concat();

@@ -4,7 +4,8 @@ use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, process::Command, s
 
 use crate::{daemon::Daemon, programs, signed::BucketAccess};
 
-/// A node as a package leaves it, and its `mews-setup`. Programs in its directory replace those of the system.
+/// A node as a package leaves it, and its `mews-setup`. Programs in its directory replace those of
+/// the system.
 fn start_packaged_node() -> (Daemon, Command) {
     let packaging = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shell-tokio/packaging");
     let dir = tempfile::Builder::new().prefix("mews-").tempdir().expect("a temporary directory");

@@ -117,8 +117,8 @@ fn open_terminal() -> (File, File) {
     (File::from(master), terminal)
 }
 
-/// Runs a command at a terminal. `reply` gets the output since its last answer, and answers once that is a question.
-/// Returns the exit code and the output.
+/// Runs a command at a terminal. `reply` gets the output since its last answer, and answers once
+/// that is a question. Returns the exit code and the output.
 pub(super) fn converse(
     cli: &CliRunner,
     args: &[&str],

@@ -18,7 +18,8 @@ use crate::{
     signed::{self, SignedSession},
 };
 
-/// A node that was declared gone may wait two minutes before it rejoins, and then hands over its writes.
+/// A node that was declared gone may wait two minutes before it rejoins, and then hands over its
+/// writes.
 pub(super) const TIMEOUT: Duration = Duration::from_mins(5);
 
 pub(super) fn wait_until(what: &str, is_done: impl Fn() -> bool) {

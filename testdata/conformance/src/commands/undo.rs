@@ -36,7 +36,8 @@ fn make_content(size: usize) -> Vec<u8> {
     (0..size).map(|at| (at % 251 + at / 1000).to_le_bytes()[0]).collect()
 }
 
-/// A daily snapshot would come at a moment that the test does not choose. The trash is then off, too.
+/// A daily snapshot would come at a moment that the test does not choose. The trash is then off,
+/// too.
 fn start_without_daily_snapshots(binary: &Path) -> CliRunner {
     let cli = CliRunner::start(binary);
     cli.run_ok(&["worker", "set", "metadata-daily-snapshot", "off", "--yes"]);

@@ -1,5 +1,5 @@
-//! Raw bytes on a connection, and the expected answers: the table `testdata/http/cases.txt`, which also explains its
-//! syntax. `build.rs` generates a test for each case.
+//! Raw bytes on a connection, and the expected answers: the table `testdata/http/cases.txt`, which
+//! also explains its syntax. `build.rs` generates a test for each case.
 
 mod play;
 mod table;
@@ -13,7 +13,8 @@ use crate::{daemon::Daemon, shared::SharedFixture};
 static CASES: LazyLock<Vec<HttpCase>> =
     LazyLock::new(|| table::parse(include_str!("../../../http/cases.txt")));
 
-/// Concurrent cases use one daemon, so that they also show that a bad client does not disturb others.
+/// Concurrent cases use one daemon, so that they also show that a bad client does not disturb
+/// others.
 static DAEMONS: SharedFixture<Daemon> = SharedFixture::new();
 
 /// The maximum memory of the daemon. It must not include the 64 MiB that two of the cases send.

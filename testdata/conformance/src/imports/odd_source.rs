@@ -43,7 +43,8 @@ impl MockObject {
     }
 }
 
-/// The bucket [`BUCKET`] in the region `far-away`, for temporary credentials. All its objects are from 2020.
+/// The bucket [`BUCKET`] in the region `far-away`, for temporary credentials. All its objects are
+/// from 2020.
 #[derive(Default)]
 struct MockBucket {
     objects: BTreeMap<String, MockObject>,

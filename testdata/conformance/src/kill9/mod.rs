@@ -1,5 +1,6 @@
-//! Kills a daemon repeatedly at random moments under many writers. Afterwards, all acknowledged writes must exist
-//! unchanged. Unanswered writes may have taken effect or not, but never partially.
+//! Kills a daemon repeatedly at random moments under many writers. Afterwards, all acknowledged
+//! writes must exist unchanged. Unanswered writes may have taken effect or not, but never
+//! partially.
 
 mod model;
 #[cfg(target_os = "linux")]
@@ -75,7 +76,8 @@ fn kill_under_load(binary: &Path, rounds: usize) {
     let mut daemon = Daemon::start(binary);
     let mut writers = create_writers(WRITERS);
     let counts = WriteCounts::default();
-    // A slow machine needs more rounds for enough writes. With too few, the test would prove nothing.
+    // A slow machine needs more rounds for enough writes. With too few, the test would prove
+    // nothing.
     let mut round = 0;
     while round < rounds || !counts.is_enough_for(rounds) {
         assert!(round < 10 * rounds, "too few writes in {round} rounds: {counts:?}");

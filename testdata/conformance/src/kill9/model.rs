@@ -1,4 +1,5 @@
-//! The possible contents of each key after a crash: those of the last acknowledged write, or of a later unanswered one.
+//! The possible contents of each key after a crash: those of the last acknowledged write, or of a
+//! later unanswered one.
 
 /// The content of an object; `None` if it is deleted.
 pub type Content = Option<SeededBytes>;
@@ -52,8 +53,8 @@ impl KeyModel {
         }
     }
 
-    /// Records a read. `found` is the body, or `None` if the key does not exist. Fails if that is none of the possible
-    /// contents.
+    /// Records a read. `found` is the body, or `None` if the key does not exist. Fails if that is
+    /// none of the possible contents.
     pub fn check_read(&mut self, found: Option<&[u8]>) -> Result<(), String> {
         let candidates =
             std::iter::once(self.acknowledged).chain(self.unacknowledged.iter().copied());

@@ -1,4 +1,5 @@
-//! Cuts the power of daemons and their disks. Unlike a kill, that also loses what the kernel and the disks have not flushed.
+//! Cuts the power of daemons and their disks. Unlike a kill, that also loses what the kernel and
+//! the disks have not flushed.
 
 use std::{
     fs,
@@ -95,7 +96,8 @@ impl Trial {
         self.disks.iter_mut().flatten().for_each(VolatileDisk::restore_power);
     }
 
-    /// Cuts the power in one start after another, each time at a later flush, until a start is complete.
+    /// Cuts the power in one start after another, each time at a later flush, until a start is
+    /// complete.
     fn cut_recovery(&mut self, node: usize, daemon: &Daemon) {
         let disks = &mut self.disks[node];
         let mut flushes = self.random.range(0, 3);
@@ -145,7 +147,8 @@ impl Trial {
     }
 }
 
-/// Starts a node with these options. Each pair is a folder of the node, and the file system of its disk.
+/// Starts a node with these options. Each pair is a folder of the node, and the file system of its
+/// disk.
 fn start_on_disks(
     binary: &Path,
     folders: &[(&str, &'static str)],
@@ -224,7 +227,8 @@ fn three_nodes_that_are_cut_at_once_lose_no_acknowledged_write() {
         trial.play_round(&mut cluster.nodes, round);
         start_all(&mut cluster);
         for node in &cluster.nodes {
-            // A copy of the model, because an unanswered write on a single node may still appear after this read.
+            // A copy of the model, because an unanswered write on a single node may still appear
+            // after this read.
             let errors = verify_keys(node, &mut trial.writers.clone(), true);
             assert!(errors.is_empty(), "round {round}: {errors:#?}");
         }

@@ -1,5 +1,5 @@
-//! A real file system on a disk that loses unflushed sectors. The disk is the process `volatile_disk.py`: a thread of the
-//! test could not unmount it after the test was killed.
+//! A real file system on a disk that loses unflushed sectors. The disk is the process
+//! `volatile_disk.py`: a thread of the test could not unmount it after the test was killed.
 
 use std::{
     fs::File,
@@ -18,8 +18,8 @@ fn run_program(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {output:?}");
 }
 
-/// Gives this thread and its children their own mounts. Otherwise the namespace of another test could inherit a file
-/// system, and keep it mounted across a cut.
+/// Gives this thread and its children their own mounts. Otherwise the namespace of another test
+/// could inherit a file system, and keep it mounted across a cut.
 pub fn isolate_mounts() {
     const CLONE_NEWNS: i32 = 0x2_0000;
     unsafe extern "C" {
@@ -89,7 +89,8 @@ impl VolatileDisk {
         self.ask("stalled") == 1
     }
 
-    /// Returns the number of lost sectors. Send SIGKILL to the disk's users first, because later flushes store nothing.
+    /// Returns the number of lost sectors. Send SIGKILL to the disk's users first, because later
+    /// flushes store nothing.
     pub fn cut_power(&mut self, seed: u64) -> u64 {
         self.ask(&format!("cut {seed}"))
     }

@@ -1,4 +1,5 @@
-//! A writer: puts, deletes, copies and multipart uploads, one after the other, until the daemon is dead.
+//! A writer: puts, deletes, copies and multipart uploads, one after the other, until the daemon is
+//! dead.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -122,7 +123,8 @@ fn upload_multipart(
     (Some(blob), expect_status(response, 200).is_some(), at)
 }
 
-/// The response, if there was one. Any other status is a failure, because nothing disturbs the writer.
+/// The response, if there was one. Any other status is a failure, because nothing disturbs the
+/// writer.
 fn expect_status(response: Option<Response>, status: u16) -> Option<Response> {
     let response = response?;
     assert_eq!(response.status, status, "{}", String::from_utf8_lossy(&response.body));

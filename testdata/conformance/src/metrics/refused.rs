@@ -37,7 +37,8 @@ fn a_failed_rpc_handshake_is_counted(binary: &Path) {
     assert_eq!(count_refused(daemon, "rpc", "limit"), 0.0);
 }
 
-/// A connection that has been served, and stays open. 503 only says that earlier ones are still closing.
+/// A connection that has been served, and stays open. 503 only says that earlier ones are still
+/// closing.
 fn hold_connection(daemon: &Daemon, request: &str) -> RawConnection {
     let began = Instant::now();
     loop {

@@ -1,7 +1,9 @@
-//! The features of each release: how to store data with them, and how to verify it after an upgrade.
+//! The features of each release: how to store data with them, and how to verify it after an
+//! upgrade.
 //!
-//! A change that adds a message, a table or a field adds its feature to [`FEATURES`], with the new level. The dates of
-//! level 5 are not among them: only a wrong clock causes one, so the simulator and the tests in memory cover them.
+//! A change that adds a message, a table or a field adds its feature to [`FEATURES`], with the new
+//! level. The dates of level 5 are not among them: only a wrong clock causes one, so the simulator
+//! and the tests in memory cover them.
 
 use std::{thread, time::Duration};
 
@@ -26,7 +28,8 @@ pub struct Feature {
 }
 
 const FEATURES: [Feature; 18] = [
-    // First, because its snapshot empties the journal. A stored sample should have the other writes in its journal.
+    // First, because its snapshot empties the journal. A stored sample should have the other writes
+    // in its journal.
     Feature { name: "undo", level: Level(6), store: store_undone, verify: verify_undone },
     Feature { name: "objects", level: Level(1), store: store_objects, verify: verify_objects },
     Feature { name: "uploads", level: Level(1), store: store_uploads, verify: verify_uploads },
@@ -62,7 +65,8 @@ const FEATURES: [Feature; 18] = [
     Feature { name: "promoted", level: Level(10), store: store_promoted, verify: verify_promoted },
 ];
 
-/// Stores all features up to this level, in buckets whose names begin with `prefix`. `token` is for the Admin API.
+/// Stores all features up to this level, in buckets whose names begin with `prefix`. `token` is for
+/// the Admin API.
 pub fn store_all(daemon: &Daemon, token: &str, prefix: &str, level: Level) {
     for feature in FEATURES.iter().filter(|feature| feature.level <= level) {
         let bucket = BucketClient { daemon, token, name: format!("{prefix}-{}", feature.name) };
@@ -92,7 +96,8 @@ struct BucketClient<'a> {
 }
 
 impl BucketClient<'_> {
-    /// How often a request is repeated after a 503. A node that has just got its role refuses locks for a minute.
+    /// How often a request is repeated after a 503. A node that has just got its role refuses locks
+    /// for a minute.
     const RETRIES: usize = 240;
 
     /// Sends a signed request, and checks the status of its answer. `headers` are in order.

@@ -69,7 +69,8 @@ impl Release {
         sample
     }
 
-    /// Builds the daemon and `mews` from the release's commit, unless that was done before. Returns their folder.
+    /// Builds the daemon and `mews` from the release's commit, unless that was done before. Returns
+    /// their folder.
     pub fn build(self) -> PathBuf {
         static BUILD_LOCK: Mutex<()> = Mutex::new(());
         let _turn = BUILD_LOCK.lock().unwrap_or_else(PoisonError::into_inner);

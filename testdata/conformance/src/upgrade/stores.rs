@@ -1,6 +1,8 @@
-//! The stores in `testdata/releases`: each release has written one, and was then killed. Each file is compressed.
+//! The stores in `testdata/releases`: each release has written one, and was then killed. Each file
+//! is compressed.
 //!
-//! `BLESS=1` writes a missing store with the release's own daemon. An existing one is never rewritten.
+//! `BLESS=1` writes a missing store with the release's own daemon. An existing one is never
+//! rewritten.
 
 use std::{fs, path::Path, sync::Arc};
 
@@ -44,7 +46,8 @@ pub fn unpack_store(release: Release) -> Arc<TempDir> {
     unpack_folder(&release.find_sample("releases/", |packed| record_store(release, packed)))
 }
 
-/// Writes a configuration with these further options. Returns the arguments that start a daemon with it.
+/// Writes a configuration with these further options. Returns the arguments that start a daemon
+/// with it.
 fn write_config(dir: &Path, options: &str) -> Vec<String> {
     let home = dir.display();
     let config = dir.join("mews.toml");

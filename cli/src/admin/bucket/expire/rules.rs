@@ -3,7 +3,8 @@
 use mews_base::{date, plural::format_count, shell};
 use mews_store::table::lifecycle::{Expiration, LifecycleRule, Noncurrent, RuleFilter};
 
-/// The objects or versions that an expiry deletes. It identifies the expiry, whichever program has written the rule.
+/// The objects or versions that an expiry deletes. It identifies the expiry, whichever program has
+/// written the rule.
 pub struct Scope {
     /// Empty for the whole bucket.
     pub prefix: String,
@@ -18,7 +19,8 @@ impl Scope {
         rule
     }
 
-    /// `None` unless the rule has an expiry in days for exactly this scope, without further conditions.
+    /// `None` unless the rule has an expiry in days for exactly this scope, without further
+    /// conditions.
     pub fn find_days(&self, rule: &LifecycleRule) -> Option<u32> {
         let is_own_prefix =
             |it: &RuleFilter| matches!(it, RuleFilter::Prefix(prefix) if *prefix == self.prefix);
@@ -41,7 +43,8 @@ impl Scope {
         let mut is_found = false;
         for rule in rules.iter_mut().filter(|rule| self.find_days(rule).is_some()) {
             if self.is_old_versions && expires_objects(rule) {
-                // The removal of delete markers needs the same element, so the expiry moves to a rule of its own.
+                // The removal of delete markers needs the same element, so the expiry moves to a
+                // rule of its own.
                 rule.noncurrent = None;
             } else {
                 self.set_action(rule, days);
@@ -66,8 +69,8 @@ impl Scope {
         }
     }
 
-    /// The other rules that delete data under some of the same keys. Both kinds count, because an expired object becomes
-    /// an old version.
+    /// The other rules that delete data under some of the same keys. Both kinds count, because an
+    /// expired object becomes an old version.
     pub fn list_overlaps(&self, rules: &[LifecycleRule]) -> Vec<LifecycleRule> {
         let mut others = self.edit_rules(rules, None);
         others.retain(|rule| {

@@ -133,7 +133,8 @@ impl Command for EndLoad {
     }
 }
 
-/// Reports a request for some `bytes` of a distant block, and asks whether the block cache should get all of it.
+/// Reports a request for some `bytes` of a distant block, and asks whether the block cache should
+/// get all of it.
 #[derive(Debug)]
 pub struct CountDemand {
     pub block: Hash,
@@ -150,7 +151,8 @@ impl Command for CountDemand {
     }
 }
 
-/// Asks whether to ask the other nodes about an unknown access key, or about a request without a key.
+/// Asks whether to ask the other nodes about an unknown access key, or about a request without a
+/// key.
 #[derive(Debug)]
 pub struct LookUp(pub Option<String>);
 

@@ -12,13 +12,15 @@ use mews_base::{
 
 use crate::view::View;
 
-/// The time for a commit, beside its round trip: that of a checkpoint. A false alarm costs small writes one more round trip.
+/// The time for a commit, beside its round trip: that of a checkpoint. A false alarm costs small
+/// writes one more round trip.
 const COMMIT_TIME: Duration = Duration::from_millis(250);
 
 /// A longer round trip shows a saturated line, not a distant node.
 const RTT_MAX: Duration = Duration::from_millis(500);
 
-/// How long a node stays late after an answer. On a full disk or a thin line, only some commits fail or are slow.
+/// How long a node stays late after an answer. On a full disk or a thin line, only some commits
+/// fail or are slow.
 const LATE_PERIOD: Duration = Duration::from_secs(5);
 
 impl View {
@@ -31,7 +33,8 @@ impl View {
 
 #[derive(Default)]
 pub(in crate::node) struct CommitWatch {
-    /// When the next answer of each node is due. Any answer counts, so a cancelled commit needs no report.
+    /// When the next answer of each node is due. Any answer counts, so a cancelled commit needs no
+    /// report.
     due_at: BTreeMap<NodeId, Instant>,
     late_until: BTreeMap<NodeId, Instant>,
 }

@@ -1,24 +1,29 @@
-//! Tells a holder that has stalled from one behind a saturated line. A needless second copy makes such a line worse.
+//! Tells a holder that has stalled from one behind a saturated line. A needless second copy makes
+//! such a line worse.
 //!
-//! Moving bytes prove only that the line works: a holder whose disk hangs goes on receiving. So it must also store a
-//! block now and then. Any block counts, because they arrive one after the other.
+//! Moving bytes prove only that the line works: a holder whose disk hangs goes on receiving. So it
+//! must also store a block now and then. Any block counts, because they arrive one after the other.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use mews_base::{id::NodeId, time::Instant};
 use mews_wire::Rate;
 
-/// The bytes in the kernels' buffers, behind which a report of progress may wait, and the longest such wait.
+/// The bytes in the kernels' buffers, behind which a report of progress may wait, and the longest
+/// such wait.
 const BUFFERED_BYTES: u64 = 256 << 10;
 const BUFFERED_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The blocks that may cross a line for each stored one: it also carries those that the holder fetches.
+/// The blocks that may cross a line for each stored one: it also carries those that the holder
+/// fetches.
 const BLOCKS_PER_ANSWER: u64 = 3;
 
-/// A holder whose line is this many times slower than that of a spare one gets no further time for it.
+/// A holder whose line is this many times slower than that of a spare one gets no further time for
+/// it.
 const RATE_RATIO_MAX: u64 = 4;
 
-/// How long a holder is the last choice after a stall or a failure. Each new attempt wastes a few blocks.
+/// How long a holder is the last choice after a stall or a failure. Each new attempt wastes a few
+/// blocks.
 const AVOIDANCE_PERIOD: Duration = Duration::from_secs(15);
 
 /// A step of a block on its way to a write quorum.
@@ -26,8 +31,9 @@ const AVOIDANCE_PERIOD: Duration = Duration::from_secs(15);
 pub enum DeliveryStep {
     /// Returns the holders to avoid.
     Begin,
-    /// These holders got the block at these times, and have not answered. Returns those that have stalled for longer than
-    /// `timeout`, beside the time that their lines need. `spare` could take their place.
+    /// These holders got the block at these times, and have not answered. Returns those that have
+    /// stalled for longer than `timeout`, beside the time that their lines need. `spare` could take
+    /// their place.
     Wait { holders: Vec<(NodeId, Instant)>, spare: Vec<NodeId>, timeout: Duration },
     /// A holder has answered. Returns no holder.
     End { holder: NodeId, has_failed: bool },
@@ -122,7 +128,8 @@ mod tests {
 
     #[test]
     fn a_holder_stalls_if_it_stops_to_receive_or_to_store() {
-        // Mbit/s; the last seconds in which it receives, and stores other blocks; the second of the stall.
+        // Mbit/s; the last seconds in which it receives, and stores other blocks; the second of the
+        // stall.
         for (mbit, receives, stores, expected) in
             [(20, 0, 0, 2), (20, 99, 0, 3), (20, 99, 50, 53), (1, 5, 0, 9), (1, 99, 0, 29)]
         {

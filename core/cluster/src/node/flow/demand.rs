@@ -23,7 +23,8 @@ pub struct BlockDemand {
 impl BlockDemand {
     /// Counts a request for `bytes` of a block, and returns whether the block is worth caching.
     pub fn count_request(&mut self, config: &Config, block: Hash, len: u32, bytes: u32) -> bool {
-        // With more counts than the cache has blocks, scattered reads of a large file would come to load each block whole.
+        // With more counts than the cache has blocks, scattered reads of a large file would come to
+        // load each block whole.
         let cached_blocks = config.block_cache_size / u64::from(config.block_size.max(1));
         if !self.requested.contains_key(&block) {
             if self.order.len() as u64 >= cached_blocks.min(COUNTED_BLOCKS_MAX)
@@ -43,7 +44,8 @@ impl BlockDemand {
 mod tests {
     use super::*;
 
-    /// The number of 4 KiB ranges that go round `blocks` blocks until one is cached, with room for four.
+    /// The number of 4 KiB ranges that go round `blocks` blocks until one is cached, with room for
+    /// four.
     fn count_ranges_until_cached(blocks: u8) -> Option<usize> {
         let config = Config { block_cache_size: 4 << 20, ..Config::default() };
         let mut demand = BlockDemand::default();

@@ -1,4 +1,5 @@
-//! Chooses the holder that would deliver a block first, for all downloads and fetches of this node together.
+//! Chooses the holder that would deliver a block first, for all downloads and fetches of this node
+//! together.
 //!
 //! `core/architecture/blocks.md` has the picture.
 
@@ -20,19 +21,22 @@ const SILENT_ESTIMATE: Duration = Duration::from_mins(2);
 /// An older rate is measured again as soon as there are enough blocks for that.
 const RATE_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// The rate of background blocks may only show that they have yielded to an upload, which can end at any time.
+/// The rate of background blocks may only show that they have yielded to an upload, which can end
+/// at any time.
 const BACKGROUND_RATE_AGE_MAX: Duration = Duration::from_secs(4);
 
 /// 1 Gbit/s, for a fast line without a measurement.
 const ASSUMED_FAST_RATE: u64 = 125_000_000;
 
-/// 4 Mbit/s. A lower report may only show the reporter's own downlink, so a waiting client tries that holder anyway.
+/// 4 Mbit/s. A lower report may only show the reporter's own downlink, so a waiting client tries
+/// that holder anyway.
 const TRIAL_RATE_MIN: u64 = 500_000;
 
 /// A second holder must gain this much at least. Less is a disk's seek.
 const GAIN_MIN: Duration = Duration::from_millis(100);
 
-/// A holder sends blocks as its disks deliver them. If more than these pass one, its disk probably hangs.
+/// A holder sends blocks as its disks deliver them. If more than these pass one, its disk probably
+/// hangs.
 const PASSED_BY_MAX: u8 = 8;
 
 /// Blocks that a connection sends one after the other.
@@ -75,7 +79,8 @@ struct QueuedLoad {
 pub struct LoadScheduler(BTreeMap<(NodeId, Lane), Vec<QueuedLoad>>);
 
 impl LoadScheduler {
-    /// The candidate that would finish first. If holders are asked already, only one that needs half of their time.
+    /// The candidate that would finish first. If holders are asked already, only one that needs
+    /// half of their time.
     pub fn choose_source(
         &mut self,
         now: Instant,
@@ -159,7 +164,8 @@ fn estimate_arrival(
     let mut wait = Duration::ZERO;
     for (at, load) in queue.iter().enumerate() {
         wait += if at == 0 {
-            // The longer a holder is overdue, the longer it will take: its disk hangs, or its uploads go first.
+            // The longer a holder is overdue, the longer it will take: its disk hangs, or its
+            // uploads go first.
             let overdue = now.since(load.begins.after(transfer(load.bytes.max(bytes_max))));
             load.begins.after(transfer(load.bytes)).since(now) + overdue * 2
         } else {

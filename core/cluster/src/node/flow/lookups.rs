@@ -1,9 +1,11 @@
-//! Limits the requests to other nodes that unknown clients can cause. An unknown access key may be so new that this
-//! node has not heard of it yet, so a majority of the nodes is asked. Made-up keys cost the same, hence the limit.
+//! Limits the requests to other nodes that unknown clients can cause. An unknown access key may be
+//! so new that this node has not heard of it yet, so a majority of the nodes is asked. Made-up keys
+//! cost the same, hence the limit.
 //!
-//! New keys still work at once: `CreateKey` and `ImportKey` answer when every reachable node has the row. Only a node
-//! that was unreachable has to ask. It may refuse the key for `ABSENT_KEY_TTL` if it was asked for the same id just before.
-//! That only happens to imported keys, because nobody knows the id of a created key in advance.
+//! New keys still work at once: `CreateKey` and `ImportKey` answer when every reachable node has
+//! the row. Only a node that was unreachable has to ask. It may refuse the key for `ABSENT_KEY_TTL`
+//! if it was asked for the same id just before. That only happens to imported keys, because nobody
+//! knows the id of a created key in advance.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,7 +14,8 @@ use mews_base::{id::Hash, time::Instant};
 /// How long a key counts as absent after a majority of the nodes did not have it.
 const ABSENT_KEY_TTL: Duration = Duration::from_secs(5);
 
-/// The maximum number of lookups per second. Each is a message of some hundred bytes to half of the nodes.
+/// The maximum number of lookups per second. Each is a message of some hundred bytes to half of the
+/// nodes.
 const LOOKUPS_PER_SECOND: u32 = 50;
 
 /// Whether to ask the other nodes.
@@ -27,8 +30,8 @@ pub enum LookupDecision {
 
 #[derive(Clone, Debug, Default)]
 pub struct LookupLimiter {
-    /// The time until which a key counts as absent, by the hash of its id. At most [`LOOKUPS_PER_SECOND`] for each second of
-    /// [`ABSENT_KEY_TTL`].
+    /// The time until which a key counts as absent, by the hash of its id. At most
+    /// [`LOOKUPS_PER_SECOND`] for each second of [`ABSENT_KEY_TTL`].
     absent_until: BTreeMap<Hash, Instant>,
     /// The start of the present second, and the number of lookups in it.
     current_second: (Instant, u32),

@@ -1,4 +1,5 @@
-//! Flow control: how many requests run, who uses a slow line next, and how long background work rests.
+//! Flow control: how many requests run, who uses a slow line next, and how long background work
+//! rests.
 
 pub mod commands;
 mod commits;
@@ -26,14 +27,15 @@ use shares::{RequestShares, UNSHARED_REQUESTS_MAX};
 use turnover::TurnoverLimiter;
 use uplink::Uplink;
 
-/// The maximum number of client requests in flight, beside downloads. The next one gets 503 SlowDown, upon which S3 clients retry more
-/// slowly. At 10 ms each, this many are 200,000 per second, more than a node can serve: further ones would only wait
-/// and hold memory. Each holds about 16 KiB beside the host's pooled buffers, so at most 32 MiB in total.
+/// The maximum number of client requests in flight, beside downloads. The next one gets 503
+/// SlowDown, upon which S3 clients retry more slowly. At 10 ms each, this many are 200,000 per
+/// second, more than a node can serve: further ones would only wait and hold memory. Each holds
+/// about 16 KiB beside the host's pooled buffers, so at most 32 MiB in total.
 pub const REQUESTS_MAX: usize = 2048;
 
-/// The maximum number of peers' requests in flight. The next one gets `PeerError::Busy`. A client request causes a
-/// little more than one request to each node, so this is twice their number. The credit windows of the connections
-/// bound their memory.
+/// The maximum number of peers' requests in flight. The next one gets `PeerError::Busy`. A client
+/// request causes a little more than one request to each node, so this is twice their number. The
+/// credit windows of the connections bound their memory.
 pub const PEER_REQUESTS_MAX: usize = 4096;
 
 pub(super) struct FlowControl {

@@ -43,7 +43,8 @@ const IDLE_REST_RATIO: u32 = 9;
 pub enum WorkKind {
     /// Maintenance, which can wait.
     Maintenance,
-    /// Work that requests leave behind, or that slows them down until it is done. It must keep up with them.
+    /// Work that requests leave behind, or that slows them down until it is done. It must keep up
+    /// with them.
     Backlog,
     /// Fetching rows and blocks that this node should have, but lacks.
     Recovery,

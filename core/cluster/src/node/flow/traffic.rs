@@ -1,4 +1,5 @@
-//! Which of the operator's limits on traffic apply to a connection. The connections keep to them: see `wire::traffic`.
+//! Which of the operator's limits on traffic apply to a connection. The connections keep to them:
+//! see `wire::traffic`.
 
 use mews_base::{
     id::NodeId,

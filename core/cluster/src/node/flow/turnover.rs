@@ -1,7 +1,8 @@
 //! Limits how fast clients write under a quota, which bounds their garbage.
 //!
-//! No counter of a bucket has the data of replaced objects and failed uploads, or tombstones. But all garbage was written
-//! recently, or was within the quota. So a leaky bucket that drains during the life of the garbage bounds it.
+//! No counter of a bucket has the data of replaced objects and failed uploads, or tombstones. But
+//! all garbage was written recently, or was within the quota. So a leaky bucket that drains during
+//! the life of the garbage bounds it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,7 +25,8 @@ pub struct Allowance {
 
 #[derive(Clone, Debug, Default)]
 pub struct TurnoverLimiter {
-    /// When each allowance is whole again. Only the operator sets quotas, which bounds their number.
+    /// When each allowance is whole again. Only the operator sets quotas, which bounds their
+    /// number.
     restored_at: BTreeMap<Allowance, Instant>,
     next_sweep: Instant,
 }

@@ -1,10 +1,12 @@
 //! Shares a slow uplink among uploads.
 //!
-//! If ten uploads shared it equally, all would end late together, and their clients would have given up. So only about
-//! two seconds of blocks are under way, and the upload with the least left goes first. The others get a block now and
-//! then, so that their clients see progress. Clients that can wait for longer do so before they send their body.
+//! If ten uploads shared it equally, all would end late together, and their clients would have
+//! given up. So only about two seconds of blocks are under way, and the upload with the least left
+//! goes first. The others get a block now and then, so that their clients see progress. Clients
+//! that can wait for longer do so before they send their body.
 //!
-//! That order holds within a tenant. Between tenants, the bytes are shared equally (start-time fair queueing).
+//! That order holds within a tenant. Between tenants, the bytes are shared equally (start-time fair
+//! queueing).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,23 +15,24 @@ use mews_base::{
     time::Instant,
 };
 
-/// The seconds of the line that may be under way, and the least number of blocks. With fewer, the line would idle while
-/// a holder syncs its disk.
+/// The seconds of the line that may be under way, and the least number of blocks. With fewer, the
+/// line would idle while a holder syncs its disk.
 const SECONDS_IN_FLIGHT: u64 = 2;
 const BLOCKS_IN_FLIGHT: u64 = 3;
 
-/// An upload that has waited this long goes first. Most clients give up after 60 s, and notice progress only once their
-/// kernel has sent a block or two.
+/// An upload that has waited this long goes first. Most clients give up after 60 s, and notice
+/// progress only once their kernel has sent a block or two.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// An upload that has not had to wait for this long is limited by its client. No other one waits for it.
+/// An upload that has not had to wait for this long is limited by its client. No other one waits
+/// for it.
 const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
 
 /// No upload waits for the end of one that is this many times longer.
 const LENGTH_RATIO_MAX: u64 = 4;
 
-/// A new upload is refused if one block of each waiting upload of its tenant takes this many seconds.
-/// Any client times out by then.
+/// A new upload is refused if one block of each waiting upload of its tenant takes this many
+/// seconds. Any client times out by then.
 const WAITING_SECONDS_MAX: u64 = 300;
 
 /// An upload's request to send a block.
@@ -43,8 +46,9 @@ pub struct UplinkTurn {
     pub unread: u64,
     /// The bytes per second of the line.
     pub rate: u64,
-    /// Whether the block goes at once, as the first of a copy does: its client hears nothing until a block is stored.
-    /// It takes no place from uploads, which a stream of short copies would starve. Memory bounds such blocks.
+    /// Whether the block goes at once, as the first of a copy does: its client hears nothing until
+    /// a block is stored. It takes no place from uploads, which a stream of short copies would
+    /// starve. Memory bounds such blocks.
     pub is_urgent: bool,
 }
 
@@ -58,14 +62,16 @@ pub enum Admission {
 
 const ASK_AGAIN: Admission = Admission::After(Duration::from_millis(50));
 
-/// Many uploads may wait for their admission, which comes seconds before the line needs their first block.
+/// Many uploads may wait for their admission, which comes seconds before the line needs their first
+/// block.
 const ASK_LATER: Admission = Admission::After(Duration::from_millis(250));
 
 #[derive(Default)]
 struct TenantState {
     /// The virtual time at which its last block ends.
     busy_until: u64,
-    /// Whether its last turn went to an upload because that had waited. Those get every second turn at most.
+    /// Whether its last turn went to an upload because that had waited. Those get every second turn
+    /// at most.
     was_last_overdue: bool,
 }
 
@@ -91,8 +97,9 @@ struct UploadState {
 }
 
 impl UploadState {
-    /// The later blocks of a copy wait for its first block, and for those of the copies that have arrived meanwhile.
-    /// Newer copies do not count, because a stream of them would starve a long one.
+    /// The later blocks of a copy wait for its first block, and for those of the copies that have
+    /// arrived meanwhile. Newer copies do not count, because a stream of them would starve a long
+    /// one.
     fn yields_to_first_blocks(&self, oldest_arrival: Option<Instant>) -> bool {
         match self.first_block {
             None => false,
@@ -138,7 +145,8 @@ impl Uplink {
         sending.map(|upload| upload.arrived_at).min()
     }
 
-    /// Admits an upload once the earlier ones of its tenant have only just enough left to keep the line busy.
+    /// Admits an upload once the earlier ones of its tenant have only just enough left to keep the
+    /// line busy.
     pub fn admit_upload(&mut self, now: Instant, turn: UplinkTurn) -> Admission {
         let upload = self.register_upload(now, turn);
         upload.since = now;

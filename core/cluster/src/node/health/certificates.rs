@@ -1,4 +1,5 @@
-//! TLS certificates: names for which clients wait, and the certificate that the operator should know about.
+//! TLS certificates: names for which clients wait, and the certificate that the operator should
+//! know about.
 
 use std::{collections::BTreeSet, time::Duration};
 

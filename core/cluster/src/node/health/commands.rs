@@ -153,7 +153,8 @@ impl Command for MeasureShortage {
     }
 }
 
-/// Asks for the free bytes of the metadata disk that the trash may count on. `None` without a measurement.
+/// Asks for the free bytes of the metadata disk that the trash may count on. `None` without a
+/// measurement.
 #[derive(Debug)]
 pub struct MeasureMetadataRoom;
 

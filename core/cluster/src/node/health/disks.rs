@@ -1,4 +1,5 @@
-//! The state of each disk: the host's observations, with the errors since the operator last cleared them.
+//! The state of each disk: the host's observations, with the errors since the operator last cleared
+//! them.
 
 use std::time::Duration;
 
@@ -175,7 +176,8 @@ pub(in crate::node) fn limit_disks(disks: &mut Vec<DiskStatus>) {
 }
 
 impl NodeStatus {
-    /// The space of its data disks. The blocks of daily snapshots count as free, because they yield to new data.
+    /// The space of its data disks. The blocks of daily snapshots count as free, because they yield
+    /// to new data.
     pub fn find_data_room(&self) -> Option<Space> {
         let Space { total, available } = self.disk?;
         // No room comes back on a disk that takes no data.
@@ -183,7 +185,8 @@ impl NodeStatus {
         Some(Space { total, available: available.saturating_add(held).min(total.max(available)) })
     }
 
-    /// Whether the blocks on one of its disks may be out of reach. A disk that only rejects writes still has them.
+    /// Whether the blocks on one of its disks may be out of reach. A disk that only rejects writes
+    /// still has them.
     pub fn has_unreadable_disk(&self) -> bool {
         self.disks.iter().filter(|disk| !disk.is_metadata).any(|disk| match disk.state {
             DiskState::Hung | DiskState::Missing => true,
@@ -216,8 +219,8 @@ impl NodeStatus {
             || self.has_used_up_space(true)
     }
 
-    /// Whether only the reserve is left of its space for metadata, or for data. A faulty disk has no space either, but is not
-    /// full.
+    /// Whether only the reserve is left of its space for metadata, or for data. A faulty disk has
+    /// no space either, but is not full.
     pub fn has_used_up_space(&self, is_metadata: bool) -> bool {
         let space = if is_metadata { self.condition.metadata } else { self.disk };
         let Some(space) = space.filter(|space| space.is_full()) else { return false };

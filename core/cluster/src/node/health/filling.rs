@@ -12,7 +12,8 @@ use crate::{
 pub(super) struct FillingDisks(BTreeMap<String, u8>);
 
 impl FillingDisks {
-    /// `held_bytes` stay on the data disks only for an undo. They yield to new data, and so count as free.
+    /// `held_bytes` stay on the data disks only for an undo. They yield to new data, and so count
+    /// as free.
     pub(super) fn find_problems(&mut self, fills: &[DiskFill], held_bytes: u64) -> Vec<Problem> {
         let data = fills.iter().filter(|disk| !disk.is_metadata);
         let data_bytes: u128 = data.map(|disk| u128::from(disk.used)).sum();

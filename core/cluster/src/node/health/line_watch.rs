@@ -1,6 +1,8 @@
-//! Finds the lines that are far worse than they were. No request needs to wait for them, so nothing else shows them.
+//! Finds the lines that are far worse than they were. No request needs to wait for them, so nothing
+//! else shows them.
 //!
-//! Delay counts only in a local network. Between homes, each upload of the household adds as much as a fault does.
+//! Delay counts only in a local network. Between homes, each upload of the household adds as much
+//! as a fault does.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,7 +19,8 @@ use crate::{
     view::LOCAL_RTT,
 };
 
-/// A local line is slow from this round trip on. TCP repeats a lost ping after 200 ms, so heavy loss reaches it too.
+/// A local line is slow from this round trip on. TCP repeats a lost ping after 200 ms, so heavy
+/// loss reaches it too.
 const SLOW_LOCAL_RTT: Duration = Duration::from_millis(50);
 
 /// It stays slow down to this one, because losses come in bursts.
@@ -29,10 +32,12 @@ const SAMPLE_AGE_MAX: Duration = Duration::from_millis(500);
 /// How long the queues of a fast transfer show in the smoothed round trip.
 const TRANSFER_ECHO: Duration = Duration::from_mins(2);
 
-/// A shorter state is chance: one late ping, one small object, or a relay that is found before the direct path.
+/// A shorter state is chance: one late ping, one small object, or a relay that is found before the
+/// direct path.
 const LOOKS_MIN: u32 = 3;
 
-/// The past of the line to one process of a peer. A restart forgets it: the machine may have moved to another home.
+/// The past of the line to one process of a peer. A restart forgets it: the machine may have moved
+/// to another home.
 #[derive(Default)]
 struct LinePast {
     boot: u64,
@@ -56,8 +61,8 @@ fn count_look(looks: &mut u32, holds: bool) {
     *looks = if holds { looks.saturating_add(1) } else { 0 };
 }
 
-/// Whether a smoothed round trip has fallen as it does with a fast ping, which has a weight of one eighth. After one stall of
-/// some seconds, it stays high for minutes.
+/// Whether a smoothed round trip has fallen as it does with a fast ping, which has a weight of one
+/// eighth. After one stall of some seconds, it stays high for minutes.
 fn is_fading(before: Option<Duration>, now: Option<Duration>) -> bool {
     before.zip(now).is_some_and(|(before, now)| now <= before - before / 8 + LOCAL_RTT)
 }
@@ -119,7 +124,8 @@ impl LineWatch {
         })
     }
 
-    /// The fault is at the node of which most local lines are slow. Of only two nodes, the lesser one reports it.
+    /// The fault is at the node of which most local lines are slow. Of only two nodes, the lesser
+    /// one reports it.
     pub(super) fn find_slow_lines(&self, own: NodeId) -> Option<Problem> {
         let local = self.list_peers_with(|line| line.was_local);
         let slow = self.list_peers_with(|line| line.slow_looks >= LOOKS_MIN);

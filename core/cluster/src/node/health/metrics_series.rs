@@ -1,5 +1,5 @@
-//! A day of a node's metrics, in memory: one sample for each minute. It is for people who look at a node without
-//! monitoring.
+//! A day of a node's metrics, in memory: one sample for each minute. It is for people who look at a
+//! node without monitoring.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -95,7 +95,8 @@ impl Totals {
         }
     }
 
-    /// The seconds within which this share of the interval's requests was answered: a limit of the histogram.
+    /// The seconds within which this share of the interval's requests was answered: a limit of the
+    /// histogram.
     fn percentile_since(&self, last: &Self, percent: u64) -> Option<f64> {
         let before = |at: usize| last.durations.get(at).map_or(0, |(_, count)| *count);
         let mut counts =

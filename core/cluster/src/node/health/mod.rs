@@ -1,4 +1,5 @@
-//! The health of this node: its disks, lines, certificates and requests. The findings reach the other nodes by gossip.
+//! The health of this node: its disks, lines, certificates and requests. The findings reach the
+//! other nodes by gossip.
 
 mod certificates;
 pub mod commands;

@@ -1,4 +1,5 @@
-//! Keeps the node's own [problems](crate::problem) for gossip, and the time at which it first saw each problem.
+//! Keeps the node's own [problems](crate::problem) for gossip, and the time at which it first saw
+//! each problem.
 
 use std::{collections::BTreeMap, time::Duration};
 

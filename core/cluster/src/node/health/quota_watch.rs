@@ -1,4 +1,5 @@
-//! Remembers which quotas are in use, so that [`Job::Quotas`](crate::job::Job::Quotas) measures only these.
+//! Remembers which quotas are in use, so that [`Job::Quotas`](crate::job::Job::Quotas) measures
+//! only these.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -39,7 +40,8 @@ impl QuotaWatch {
         self.used_at.insert(holder, now);
     }
 
-    /// The quotas that were noted lately, or whose samples have changed. Returns each refusal only once.
+    /// The quotas that were noted lately, or whose samples have changed. Returns each refusal only
+    /// once.
     pub fn take_active(
         &mut self,
         now: Instant,

@@ -1,8 +1,8 @@
 //! Decides when a node restarts to [salvage](mews_store::redb::salvage) its damaged database.
 //!
-//! A salvage discards nothing, but the node answers no reads until it has compared its rows with the others. So it waits
-//! while they could not serve without it. It also waits for another node's salvage and recovery, unless its own damage keeps
-//! that one from ending.
+//! A salvage discards nothing, but the node answers no reads until it has compared its rows with
+//! the others. So it waits while they could not serve without it. It also waits for another node's
+//! salvage and recovery, unless its own damage keeps that one from ending.
 
 use std::time::Duration;
 
@@ -101,7 +101,8 @@ impl Health {
     }
 }
 
-/// Why a node does not salvage its database by itself. Each needs the operator, or the end of a fault.
+/// Why a node does not salvage its database by itself. Each needs the operator, or the end of a
+/// fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Obstacle {
     /// No replica makes up for the unreadable rows, and the operator may prefer a snapshot.

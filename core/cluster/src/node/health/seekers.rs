@@ -1,7 +1,8 @@
-//! Notices that other nodes look for another node at the address of a single one. Its store was then probably founded in
-//! the place of a cluster's node that had lost its disk.
+//! Notices that other nodes look for another node at the address of a single one. Its store was
+//! then probably founded in the place of a cluster's node that had lost its disk.
 //!
-//! Anybody can imitate such a node, because it leaves before it proves anything. So this is only a warning.
+//! Anybody can imitate such a node, because it leaves before it proves anything. So this is only a
+//! warning.
 
 use std::time::Duration;
 

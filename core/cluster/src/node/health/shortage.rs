@@ -1,7 +1,8 @@
 //! How many bytes a node must free, from the blocks of its trash and its daily snapshots.
 //!
-//! The data disks count as a sum, because a new block passes a full disk by, and each object has blocks on all of them. A
-//! single full disk counts only if it has the database: any other may be full of live data for good.
+//! The data disks count as a sum, because a new block passes a full disk by, and each object has
+//! blocks on all of them. A single full disk counts only if it has the database: any other may be
+//! full of live data for good.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -15,7 +16,8 @@ use mews_store::block::{
     status::{DiskState, DiskStatus},
 };
 
-/// The least shortage if a write has found no room, in percent of the smallest disk. The bytes alone do not show that.
+/// The least shortage if a write has found no room, in percent of the smallest disk. The bytes
+/// alone do not show that.
 const STEP_PERCENT: u64 = 2;
 
 /// The size of a disk says nothing about a limit that its file system does not report. So a node
@@ -28,7 +30,8 @@ const PURGE_BYTES_MIN: u64 = 64 << 20;
 /// Seconds for which a refused snapshot counts: enough for the job `watch` to see it once.
 const REFUSAL_SECONDS: u64 = 15;
 
-/// How long freed bytes are subtracted. Disks are measured every 10 s, and btrfs and ZFS free space later.
+/// How long freed bytes are subtracted. Disks are measured every 10 s, and btrfs and ZFS free space
+/// later.
 const FREED_LIFETIME: Duration = Duration::from_secs(30);
 
 /// How long an undo counts as running after one of its pages. The operator may be reading its plan.
@@ -50,8 +53,9 @@ pub struct Shortage {
 }
 
 impl Shortage {
-    /// While an undo runs, only a refusal of writes evicts deleted data. After a mass overwrite, the disk stays at the
-    /// limit, and the undo's own rows would evict the data that the undo needs next.
+    /// While an undo runs, only a refusal of writes evicts deleted data. After a mass overwrite,
+    /// the disk stays at the limit, and the undo's own rows would evict the data that the undo
+    /// needs next.
     pub fn pauses_eviction(self) -> bool {
         self.is_undo_running && self.refusing_for.is_none()
     }
@@ -157,8 +161,8 @@ impl Purge {
 pub(in crate::node) struct ShortageWatch {
     measured: MeasuredShortage,
     refusing_since: Option<Instant>,
-    /// Each report expires by itself. One sum that each report prolongs would grow under steady writes, and hide the
-    /// shortage.
+    /// Each report expires by itself. One sum that each report prolongs would grow under steady
+    /// writes, and hide the shortage.
     freed: VecDeque<(Instant, u64)>,
     purge: Purge,
     /// When the daily snapshot last found no room.

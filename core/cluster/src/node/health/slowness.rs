@@ -1,4 +1,5 @@
-//! Concludes that one disk or one other node holds this node's requests up, or that a disk is slow by itself.
+//! Concludes that one disk or one other node holds this node's requests up, or that a disk is slow
+//! by itself.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -25,13 +26,15 @@ const PERIODS_MAX: usize = 30;
 /// Fewer requests are chance, such as the spin-up of a disk.
 const HELD_UP_MIN: u64 = 10;
 
-/// One in this many requests must be held up. Not half of them: clients send fast requests more often than slow ones.
+/// One in this many requests must be held up. Not half of them: clients send fast requests more
+/// often than slow ones.
 const SHARE_DIVISOR: u64 = 10;
 
 /// With such a round trip, a request of a few steps is slow.
 const SLOW_RTT: Duration = Duration::from_millis(200);
 
-/// Below these bytes per second, each transfer is slow. The rate that is assumed before a measurement is higher.
+/// Below these bytes per second, each transfer is slow. The rate that is assumed before a
+/// measurement is higher.
 pub(super) const SLOW_RATE: u64 = 1 << 20;
 
 /// Syncs are judged over a minute.

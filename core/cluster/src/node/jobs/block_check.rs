@@ -1,4 +1,5 @@
-//! Tracks whether the files of this node's blocks are checked. Until they are, it claims no complete copy.
+//! Tracks whether the files of this node's blocks are checked. Until they are, it claims no
+//! complete copy.
 //!
 //! It gossips that it may lack writes, and that its count of missing blocks is for no layout. Its
 //! peers take that for an incomplete node.
@@ -16,7 +17,8 @@ use crate::{
 };
 
 impl Jobs {
-    /// Tells the jobs that a data directory has failed, is back or was replaced, so that they need not poll the disks.
+    /// Tells the jobs that a data directory has failed, is back or was replaced, so that they need
+    /// not poll the disks.
     pub(in crate::node) fn publish_faulty_dirs(
         &mut self,
         now: Now,

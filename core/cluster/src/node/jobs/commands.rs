@@ -46,7 +46,8 @@ impl Command for ReportMissing {
     }
 }
 
-/// Gossips at once that this node withholds a damaged row. The next count of a job replaces the number.
+/// Gossips at once that this node withholds a damaged row. The next count of a job replaces the
+/// number.
 #[derive(Debug)]
 pub struct ReportWithheldRow;
 
@@ -83,7 +84,8 @@ impl Command for ReportForgottenDrops {
     }
 }
 
-/// Asks whether this node was cut off or has missed a write, and no later sync has reached read quorums.
+/// Asks whether this node was cut off or has missed a write, and no later sync has reached read
+/// quorums.
 #[derive(Debug)]
 pub struct MayLackWrites;
 

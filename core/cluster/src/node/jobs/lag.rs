@@ -1,5 +1,5 @@
-//! Tracks whether this node may lack writes that others have acknowledged. Until it knows that it lacks none, the
-//! cluster is not healthy.
+//! Tracks whether this node may lack writes that others have acknowledged. Until it knows that it
+//! lacks none, the cluster is not healthy.
 
 use crate::job::{Job, JobOutcome};
 

@@ -1,4 +1,5 @@
-//! Runs background jobs: each is a task, started when due, and aborted when it would delay a new layout.
+//! Runs background jobs: each is a task, started when due, and aborted when it would delay a new
+//! layout.
 
 mod block_check;
 pub mod commands;
@@ -33,12 +34,13 @@ pub(super) use lag::CatchUpState;
 use old_drops::DropState;
 pub(super) use schedule::Schedule;
 
-/// How long a job may continue with an outdated view before it is aborted. The whole cluster waits for it, several
-/// times in each layout change. An aborted job repeats its last step.
+/// How long a job may continue with an outdated view before it is aborted. The whole cluster waits
+/// for it, several times in each layout change. An aborted job repeats its last step.
 pub(super) const STALE_JOB_GRACE: Duration = Duration::from_secs(2);
 
-/// The minimum time between syncs that are started because of a missed write. A sync costs every replica a fingerprint
-/// for each partition, and an unstable line must not keep the node busy with nothing else.
+/// The minimum time between syncs that are started because of a missed write. A sync costs every
+/// replica a fingerprint for each partition, and an unstable line must not keep the node busy with
+/// nothing else.
 const SYNC_INTERVAL_MIN: Duration = Duration::from_secs(30);
 
 /// How often a sync checks whether the cancelled jobs have ended.
@@ -108,7 +110,8 @@ impl Jobs {
         service: &dyn Service,
     ) {
         while let Some(job) = self.schedule.start_due_job(now.mono) {
-            // Tasks with an older layout may acknowledge writes here after the comparison with the new holders.
+            // Tasks with an older layout may acknowledge writes here after the comparison with the
+            // new holders.
             if job == Job::Offload && cluster.layouts.count_stale_tasks() > 0 {
                 self.schedule.end_run(now.mono, job, JobOutcome::Done);
                 continue;
@@ -157,8 +160,9 @@ impl Jobs {
         }
     }
 
-    /// Starts a sync early in two cases. A layout that all nodes have acknowledged waits only for the nodes that fetch
-    /// its data. And a node that was disconnected lacks the writes made meanwhile.
+    /// Starts a sync early in two cases. A layout that all nodes have acknowledged waits only for
+    /// the nodes that fetch its data. And a node that was disconnected lacks the writes made
+    /// meanwhile.
     pub(super) fn start_sync_early(&mut self, now: Now, cluster: &mut ClusterState) {
         if cluster.membership.is_peer_report_pending(now) {
             // The sync would consider all rows lost.
@@ -179,7 +183,8 @@ impl Jobs {
         }
     }
 
-    /// Updates the gossiped flags for missed writes. Writes may be missing while any storage node is unreachable.
+    /// Updates the gossiped flags for missed writes. Writes may be missing while any storage node
+    /// is unreachable.
     pub(super) fn report_lag(&self, cluster: &mut ClusterState) {
         let me = cluster.view.node;
         let members = &cluster.layouts.summary().members;
@@ -199,8 +204,8 @@ impl Jobs {
         self.running.values().any(is_stale).then(|| cluster.epoch_start().after(STALE_JOB_GRACE))
     }
 
-    /// Aborts jobs with an outdated view, because a job that takes hours must not delay the layout. Also aborts jobs
-    /// that delete once this node has found out that it lacks rows.
+    /// Aborts jobs with an outdated view, because a job that takes hours must not delay the layout.
+    /// Also aborts jobs that delete once this node has found out that it lacks rows.
     pub(super) fn cancel_stale_jobs(&mut self, now: Now, cluster: &mut ClusterState) {
         let is_late = now.mono >= cluster.epoch_start().after(STALE_JOB_GRACE);
         let recovering = cluster.layouts.is_recovering() || cluster.view.must_forget_drops;
@@ -261,7 +266,8 @@ impl Jobs {
         }
     }
 
-    /// `version` is the layout that this node had synced before it counted, and `dir_changes` is of that time, too.
+    /// `version` is the layout that this node had synced before it counted, and `dir_changes` is of
+    /// that time, too.
     fn record_missing(
         &mut self,
         now: Now,
@@ -322,7 +328,8 @@ impl Jobs {
         if let Some(missing) = missing {
             self.record_missing(now, missing, synced, dir_changes, cluster, problems);
         }
-        // A run that began before the loss of rows was known has relied on them. Another run is due.
+        // A run that began before the loss of rows was known has relied on them. Another run is
+        // due.
         if let JobOutcome::Synced { version } | JobOutcome::SyncedByQuorum { version } = outcome
             && (lacked_rows || !cluster.membership.lacks_rows())
         {
@@ -339,8 +346,8 @@ impl Jobs {
         if matches!(outcome, JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. }) {
             let reason = error.unwrap_or_else(|| INCOMPLETE_MESSAGE.to_owned());
             self.schedule.record_error(now.mono, job, reason);
-            // A peer that has just connected is busy for a moment. The next run is then due at once, and shows whether the
-            // failure lasts.
+            // A peer that has just connected is busy for a moment. The next run is then due at
+            // once, and shows whether the failure lasts.
             let level = if wait.as_secs() == 0 { log::Level::Info } else { log::Level::Warn };
             let wait = format_seconds(wait.as_secs());
             log::log!(level, "{} failed; retrying in {wait}", job.name());
@@ -348,8 +355,8 @@ impl Jobs {
     }
 }
 
-/// The earliest time for a sync that recovers lost rows. Until then, a writer may count an acknowledgement of the previous
-/// process, and the other replicas may still lack that write.
+/// The earliest time for a sync that recovers lost rows. Until then, a writer may count an
+/// acknowledgement of the previous process, and the other replicas may still lack that write.
 fn find_recovery_start(cluster: &ClusterState) -> Option<Instant> {
     let has_lost_rows = cluster.layouts.is_recovering() || cluster.membership.lacks_rows();
     let has_peers = cluster.layouts.summary().members.len() > 1;

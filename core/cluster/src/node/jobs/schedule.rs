@@ -1,4 +1,5 @@
-//! Schedules background jobs, by their [traits](Job::traits). The job that has waited longest runs first.
+//! Schedules background jobs, by their [traits](Job::traits). The job that has waited longest runs
+//! first.
 
 use std::time::Duration;
 

@@ -16,8 +16,8 @@ use crate::{
     },
 };
 
-/// How long an unnamed node must have been disconnected to count as dead. Longer than a reboot, and longer than an
-/// unstable line takes to recover.
+/// How long an unnamed node must have been disconnected to count as dead. Longer than a reboot, and
+/// longer than an unstable line takes to recover.
 pub(in crate::node) const DEAD_AFTER: Duration = Duration::from_mins(1);
 
 /// The reason for which a command fails.
@@ -173,7 +173,8 @@ impl Command for Revert {
     }
 }
 
-/// Makes this draft the next version. The caller has computed it, so that this node can serve others meanwhile.
+/// Makes this draft the next version. The caller has computed it, so that this node can serve
+/// others meanwhile.
 #[derive(Debug)]
 pub struct Apply(pub Draft);
 
@@ -211,7 +212,8 @@ fn check_draft(node: &Node, now: Now, draft: &Draft) -> Result<(), CommandError>
     draft.layout.roles.keys().try_for_each(|id| check_may_get_role(cluster, *id))
 }
 
-/// Ends a fork. The caller has [computed](crate::placement::lineage::Fork::resolve) this from the status.
+/// Ends a fork. The caller has [computed](crate::placement::lineage::Fork::resolve) this from the
+/// status.
 #[derive(Debug)]
 pub struct EndFork(pub Resolution);
 
@@ -229,8 +231,8 @@ impl Command for EndFork {
 #[derive(Debug)]
 pub struct SkipDead {
     pub version: u64,
-    /// The nodes that the operator declares dead. If empty: all nodes with a role that have been disconnected for a
-    /// while.
+    /// The nodes that the operator declares dead. If empty: all nodes with a role that have been
+    /// disconnected for a while.
     pub nodes: Vec<NodeId>,
     /// Also give up the data that only these nodes have.
     pub missing_data: bool,
@@ -277,8 +279,8 @@ fn check_may_get_role(cluster: &ClusterState, node: NodeId) -> Result<(), Comman
     }
 }
 
-/// The configured parameters, if the cluster's first layout is being staged. They are staged too, so that all nodes
-/// see them: the layout must not depend on the node that computes it.
+/// The configured parameters, if the cluster's first layout is being staged. They are staged too,
+/// so that all nodes see them: the layout must not depend on the node that computes it.
 fn first_parameters(cluster: &ClusterState) -> Option<Parameters> {
     let lineage = cluster.lineage();
     let first = lineage.current().is_none() && lineage.staged().parameters().is_none();
@@ -292,9 +294,9 @@ fn check_unreachable(cluster: &ClusterState, named: &[NodeId]) -> Result<(), Com
     if alive.is_empty() { Ok(()) } else { Err(CommandError::Alive(alive)) }
 }
 
-/// The nodes for [`SkipDead`]. A missing connection proves little: a line may be cut, this node may be the
-/// partitioned one, or the other may be restarting. So either the operator names the dead nodes, or this node must
-/// reach a majority.
+/// The nodes for [`SkipDead`]. A missing connection proves little: a line may be cut, this node may
+/// be the partitioned one, or the other may be restarting. So either the operator names the dead
+/// nodes, or this node must reach a majority.
 fn select_dead_nodes(
     cluster: &ClusterState,
     now: Now,

@@ -77,8 +77,9 @@ impl Layouts {
         !(is_disputed || has_kept_quorum) || membership.time_on_other_side(peer, now) >= DEAD_AFTER
     }
 
-    /// The members that may have gone on with the recovery in the lineage of `peer`. If none has, the peer stands for that
-    /// side: a node without a role can make a recovery, and members that are merely down are no side.
+    /// The members that may have gone on with the recovery in the lineage of `peer`. If none has,
+    /// the peer stands for that side: a node without a role can make a recovery, and members that
+    /// are merely down are no side.
     fn list_other_side(
         &self,
         peer: NodeId,
@@ -98,7 +99,8 @@ impl Layouts {
         losses.all(|(node, _)| node != peer) && !theirs.has_diverged_from(self.working())
     }
 
-    /// Adopts the lineage that the operator has chosen. A merge would mix the layouts of both sides.
+    /// Adopts the lineage that the operator has chosen. A merge would mix the layouts of both
+    /// sides.
     fn adopt_chosen(&mut self, chosen: &Lineage, from: NodeId) -> Result<(), ClusterMismatch> {
         if chosen.is_left_out(self.me) {
             log::warn!(
@@ -135,7 +137,8 @@ impl Layouts {
         let lineage = Arc::new(self.working().clone());
         let nodes = membership.up_peers().map(|(id, _)| id).chain([self.me]).collect();
         let mut fork = Fork { sides: vec![Side { lineage, nodes }] };
-        // A side that has the decision has ended the fork, and only waits for the others to learn it.
+        // A side that has the decision has ended the fork, and only waits for the others to learn
+        // it.
         let is_decided = |id: NodeId, theirs: &Lineage| {
             matches!(theirs.compare(self.working(), id), Relation::Chosen | Relation::Same)
         };

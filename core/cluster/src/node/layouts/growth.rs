@@ -66,7 +66,8 @@ fn is_spreading(before: Option<&Layout>, copies: u16, stores: usize) -> bool {
     copies == 1 && before.is_some_and(|before| stores > before.storage.len())
 }
 
-/// The change that wants `wanted` copies, and makes as many as it can. It uses the `new` nodes only if they add copies.
+/// The change that wants `wanted` copies, and makes as many as it can. It uses the `new` nodes only
+/// if they add copies.
 pub fn choose_copies(status: &Status, wanted: u16, new: BTreeMap<NodeId, Option<Role>>) -> Change {
     let lineage = &status.lineage;
     let mut change = Change { roles: new, wanted_copies: Some(wanted), ..Change::default() };
@@ -92,7 +93,8 @@ pub fn adds_copies(lineage: &Lineage, change: &Change) -> bool {
     change.copies > Some(lineage.copies())
 }
 
-/// Whether each node has room for the data that it gains. `reusing` has that data on its disks already.
+/// Whether each node has room for the data that it gains. `reusing` has that data on its disks
+/// already.
 pub fn has_room(status: &Status, plan: &LayoutPlan, reusing: Option<NodeId>) -> bool {
     // A tenth stays free, for the reserve of the disks and for writes during the copy.
     let fits = |bytes: Option<u64>, room: u64| bytes.is_some_and(|it| it <= room - room / 10);

@@ -1,12 +1,13 @@
 //! The layouts in force, and this node's progress with them.
 //!
-//! A node claims a step of a layout (acknowledged, synced, read) only once the claim is on its disk. It also uses a
-//! layout only once that is on disk, because a crash must not forget what other nodes rely on. So there are two
-//! lineages: the saved one, which is in use and sent to others, and the working one with later changes, which is being
-//! saved.
+//! A node claims a step of a layout (acknowledged, synced, read) only once the claim is on its
+//! disk. It also uses a layout only once that is on disk, because a crash must not forget what
+//! other nodes rely on. So there are two lineages: the saved one, which is in use and sent to
+//! others, and the working one with later changes, which is being saved.
 //!
-//! A task uses the view of its start. Each change of the view begins an *epoch*. A layout is acknowledged when the last
-//! task of all earlier epochs has ended. A long response renews its view instead, and delays nothing.
+//! A task uses the view of its start. Each change of the view begins an *epoch*. A layout is
+//! acknowledged when the last task of all earlier epochs has ended. A long response renews its view
+//! instead, and delays nothing.
 
 pub mod commands;
 mod fork;
@@ -63,9 +64,10 @@ pub fn encode_first_layout(node: NodeId, role: Role, cluster: ClusterId) -> Vec<
     lineage.encode()
 }
 
-/// Whether a node without a saved layout may found a new cluster. It may not if it knows other nodes, or if its
-/// database has followed layout changes. In that case the layout was lost, and a new cluster would separate the node
-/// from its own for good. Losing the first layout of a single node does no harm, because it can be recreated.
+/// Whether a node without a saved layout may found a new cluster. It may not if it knows other
+/// nodes, or if its database has followed layout changes. In that case the layout was lost, and a
+/// new cluster would separate the node from its own for good. Losing the first layout of a single
+/// node does no harm, because it can be recreated.
 pub fn may_create_cluster(saved: &SavedState) -> bool {
     saved.layout.is_none() && saved.peers.is_none() && saved.synced_version <= 1
 }
@@ -130,14 +132,15 @@ pub(super) struct Layouts {
     save_at: Instant,
     /// The newest version that this node may claim as synced.
     synced_version: u64,
-    /// The newest version for which this node had nothing to offload. 0 until the first report after a start.
+    /// The newest version for which this node had nothing to offload. 0 until the first report
+    /// after a start.
     offloaded_version: u64,
     /// The version for which the own database records that it is complete.
     complete_version: u64,
     epoch: u64,
     epochs: BTreeMap<u64, Epoch>,
-    /// Requests in flight that do not count in any epoch: see [`Layouts::renew_origin`]. At most as many as requests in
-    /// flight.
+    /// Requests in flight that do not count in any epoch: see [`Layouts::renew_origin`]. At most as
+    /// many as requests in flight.
     renewed: BTreeSet<RequestId>,
     cached_ring: Option<CachedRing>,
 }
@@ -153,7 +156,8 @@ impl Layouts {
         let mut lineage = saved.map_or(Ok(Lineage::default()), Lineage::decode)?;
         lineage.cap_levels(level);
         if lost && lineage.members().contains(&me) {
-            // As in `handle_forgotten_claim`. Repeated at each start until the rows have been fetched.
+            // As in `handle_forgotten_claim`. Repeated at each start until the rows have been
+            // fetched.
             lineage.record_step(Step::Sync, me, lineage.read_version());
         }
         let synced_version = lineage.trackers().get(Step::Sync, me).min(complete_version);
@@ -174,8 +178,9 @@ impl Layouts {
         &self.working
     }
 
-    /// The number of the save that will contain the present state, and of the last one on disk. Changes never cease, so
-    /// a caller that waits for a change waits for its save, not for the moment when nothing is left to save.
+    /// The number of the save that will contain the present state, and of the last one on disk.
+    /// Changes never cease, so a caller that waits for a change waits for its save, not for the
+    /// moment when nothing is left to save.
     pub(super) fn save_numbers(&self) -> (u64, u64) {
         let (begun, saved) = self.save_counts;
         (begun + u64::from(self.dirty), saved)
@@ -242,9 +247,9 @@ impl Layouts {
         Origin { layout, vouched, epoch: self.epoch, background: false, request: None }
     }
 
-    /// Gives a client's request the newest view. The request writes nothing any more, so it cannot break the promise of
-    /// an acknowledgement, and no longer counts in an epoch. Replicas refuse reads with an outdated view, so the
-    /// request must renew it repeatedly.
+    /// Gives a client's request the newest view. The request writes nothing any more, so it cannot
+    /// break the promise of an acknowledgement, and no longer counts in an epoch. Replicas refuse
+    /// reads with an outdated view, so the request must renew it repeatedly.
     pub(super) fn renew_origin(&mut self, origin: Origin) -> Origin {
         let request = origin.request.expect("only requests of clients renew their view");
         if !self.renewed.contains(&request) {
@@ -294,8 +299,8 @@ impl Layouts {
         if bytes.is_empty() {
             return None;
         }
-        // `None` if the layouts here have changed since the peer learned of them. It will get the new ones, and send
-        // its own.
+        // `None` if the layouts here have changed since the peer learned of them. It will get the
+        // new ones, and send its own.
         Lineage::decode_delta(bytes, |hash| self.find_lineage(hash)).unwrap_or_else(|reason| {
             log::warn!("ignoring an invalid layout history of node {from}: {reason}");
             None
@@ -332,7 +337,8 @@ impl Layouts {
         Ok(())
     }
 
-    /// Gives up the own lineage for that of the other side of a fork. Only the claims that this has are still true.
+    /// Gives up the own lineage for that of the other side of a fork. Only the claims that this has
+    /// are still true.
     pub(super) fn switch_to(&mut self, mut chosen: Lineage) {
         chosen.raise_required_level(self.working.required_level());
         chosen.raise_level(self.working.level());
@@ -341,9 +347,10 @@ impl Layouts {
         self.replace(chosen);
     }
 
-    /// Handles a claim of this node that others know, but this node does not. Every claim is on disk before it is sent,
-    /// so this node has lost its data. If reads used it, it counts as having had all rows. That holds even if it never
-    /// claimed so, because there was nothing to fetch when the first layout began.
+    /// Handles a claim of this node that others know, but this node does not. Every claim is on
+    /// disk before it is sent, so this node has lost its data. If reads used it, it counts as
+    /// having had all rows. That holds even if it never claimed so, because there was nothing to
+    /// fetch when the first layout began.
     fn handle_forgotten_claim(&mut self, claimed: u64) {
         let version = claimed.min(self.working.read_version());
         log::warn!(
@@ -353,14 +360,16 @@ impl Layouts {
         self.dirty |= self.working.record_step(Step::Sync, self.me, version);
     }
 
-    /// Handles a restore of all directories from an earlier state: the node lacks rows, and fetches them.
+    /// Handles a restore of all directories from an earlier state: the node lacks rows, and fetches
+    /// them.
     pub(super) fn mark_rows_lost(&mut self) {
         self.complete_version = 0;
         self.synced_version = 0;
         self.dirty |= self.working.record_step(Step::Sync, self.me, self.working.read_version());
     }
 
-    /// Handles a conflict about version `version`: tasks and data of this version may belong to the losing layout.
+    /// Handles a conflict about version `version`: tasks and data of this version may belong to the
+    /// losing layout.
     fn handle_conflict(&mut self, version: u64) {
         let before = version - 1;
         self.synced_version = self.synced_version.min(before);
@@ -373,8 +382,9 @@ impl Layouts {
         self.dirty = true;
     }
 
-    /// Records the end of a sync, after which the database is complete for `version`. At its start, all nodes had
-    /// acknowledged `acknowledged`. Writes of a node that does not know a version may have bypassed this node.
+    /// Records the end of a sync, after which the database is complete for `version`. At its start,
+    /// all nodes had acknowledged `acknowledged`. Writes of a node that does not know a version may
+    /// have bypassed this node.
     ///
     /// Without a role, a node holds nothing under that version, so its rows are as old as before.
     pub(super) fn record_sync(&mut self, version: u64, acknowledged: u64) {
@@ -395,7 +405,8 @@ impl Layouts {
         self.saved.sync_version()
     }
 
-    /// The newest version that this node has synced: it has every row that the version assigns to it.
+    /// The newest version that this node has synced: it has every row that the version assigns to
+    /// it.
     pub(super) fn synced_version(&self) -> u64 {
         self.synced_version
     }
@@ -405,8 +416,9 @@ impl Layouts {
         self.complete_version
     }
 
-    /// Whether the database lacks rows that the layout expects here, because it was lost or the node was skipped as
-    /// dead. Also true if it may have rows that were deleted while this node had no role.
+    /// Whether the database lacks rows that the layout expects here, because it was lost or the
+    /// node was skipped as dead. Also true if it may have rows that were deleted while this node
+    /// had no role.
     pub(super) fn is_recovering(&self) -> bool {
         self.complete_version < self.saved.trackers().get(Step::Sync, self.me)
             || self.has_regained_role()
@@ -419,7 +431,8 @@ impl Layouts {
             && !self.saved.is_left_out(self.me)
     }
 
-    /// Whether this node has regained a role after a time without one, and has not compared its rows since.
+    /// Whether this node has regained a role after a time without one, and has not compared its
+    /// rows since.
     fn has_regained_role(&self) -> bool {
         let holds = |layout: &&Arc<Layout>| layout.storage.contains(&self.me);
         // A layout from before its loss may still be in force.
@@ -485,8 +498,8 @@ impl Layouts {
         (self.dirty && self.saving.is_none()).then_some(self.save_at)
     }
 
-    /// Handles the end of a save. Returns whether this node now uses another lineage; `None` if the save was of another
-    /// file.
+    /// Handles the end of a save. Returns whether this node now uses another lineage; `None` if the
+    /// save was of another file.
     pub(super) fn handle_saved(
         &mut self,
         now: Now,

@@ -1,7 +1,7 @@
 //! Finds the running nodes that could store data, and the roles that they would get.
 //!
-//! A new node that takes a free place inherits its zone, however it has arrived. A zone made up from its host name would
-//! turn two homes into three, and promise that any one of them may fail.
+//! A new node that takes a free place inherits its zone, however it has arrived. A zone made up
+//! from its host name would turn two homes into three, and promise that any one of them may fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,8 @@ fn list_vacancies(status: &Status) -> Vec<(NodeId, Role)> {
     vacancies
 }
 
-/// The index of the vacancy whose node had the host name of `heir`, as after a new installation on one machine.
+/// The index of the vacancy whose node had the host name of `heir`, as after a new installation on
+/// one machine.
 fn find_namesake(
     status: &Status,
     vacancies: &[(NodeId, Role)],
@@ -59,12 +60,14 @@ pub fn find_vacancy(status: &Status, heir: &NodeStatus) -> Option<(NodeId, Role)
     vacancies.get(find_namesake(status, &vacancies, heir).unwrap_or(0)).cloned()
 }
 
-/// New nodes, and lost ones that have handed over their writes. Not those that the operator has removed.
+/// New nodes, and lost ones that have handed over their writes. Not those that the operator has
+/// removed.
 pub fn list_spare_nodes(status: &Status) -> NewRoles {
     assign_spare_nodes(status, list_vacancies(status))
 }
 
-/// The nodes on which a remedy may offer to store data: the spare ones, and those whose staged role has a capacity.
+/// The nodes on which a remedy may offer to store data: the spare ones, and those whose staged role
+/// has a capacity.
 pub(crate) fn list_candidates(status: &Status) -> BTreeSet<NodeId> {
     let mut candidates: BTreeSet<NodeId> = list_spare_nodes(status).into_keys().collect();
     for (node, role) in status.lineage.staged().roles() {

@@ -1,14 +1,15 @@
 //! Raises the [level](mews_base::level) of the cluster after the upgrade of its last node.
 //!
-//! The nodes that *count* are those with a role in any layout in force, and former storage nodes until they are drained
-//! or the operator forgets them. A node that is down may have been downgraded. So each of two steps
-//! needs all of them connected to this node, with its level and with its saved lineage:
+//! The nodes that *count* are those with a role in any layout in force, and former storage nodes
+//! until they are drained or the operator forgets them. A node that is down may have been
+//! downgraded. So each of two steps needs all of them connected to this node, with its level and
+//! with its saved lineage:
 //!
 //! 1. The *required level* rises. A node that has saved it disconnects all peers below it.
 //! 2. The level rises. By their lineages, all nodes that count have taken the first step.
 //!
-//! A node only raises the level to its own. While the level is [outdated](Lineage::is_level_outdated),
-//! it also admits only peers of its own level.
+//! A node only raises the level to its own. While the level is
+//! [outdated](Lineage::is_level_outdated), it also admits only peers of its own level.
 
 use std::collections::BTreeSet;
 
@@ -123,7 +124,8 @@ impl Upgrade {
         cluster.layouts.replace(lineage);
     }
 
-    /// Whether this node has no unsaved change, and all others that count have saved the same lineage.
+    /// Whether this node has no unsaved change, and all others that count have saved the same
+    /// lineage.
     fn is_lineage_shared(&self, status: &Status, cluster: &ClusterState) -> bool {
         let digest = cluster.layouts.summary().digest;
         let has_it = |node: &NodeId| {
@@ -133,7 +135,8 @@ impl Upgrade {
         status.pending_save == status.last_save && self.counted_nodes(status).iter().all(has_it)
     }
 
-    /// Gives the first layout of a cluster the lowest level of its nodes at once: nothing is stored yet.
+    /// Gives the first layout of a cluster the lowest level of its nodes at once: nothing is stored
+    /// yet.
     pub(in crate::node) fn set_first_level(
         &self,
         lineage: &mut Lineage,

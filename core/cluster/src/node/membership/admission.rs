@@ -1,4 +1,5 @@
-//! Admits peers that have the required level and the keyring, are on this side of any fork, and run on one machine.
+//! Admits peers that have the required level and the keyring, are on this side of any fork, and run
+//! on one machine.
 
 use mews_base::{
     id::NodeId,
@@ -31,8 +32,8 @@ impl LevelRequirement {
 }
 
 impl Membership {
-    /// Closes the connections to a peer with another protocol version than its newest one. They belong to the process
-    /// of another release, which has ended.
+    /// Closes the connections to a peer with another protocol version than its newest one. They
+    /// belong to the process of another release, which has ended.
     pub(super) fn close_links_of_other_release(
         &mut self,
         newest: &Link,
@@ -117,7 +118,8 @@ impl Membership {
         Some(format!("node {name} runs {}, {advice}", level.release()))
     }
 
-    /// Disconnects a peer below the required level. After its upgrade, it dials this node or is dialled again.
+    /// Disconnects a peer below the required level. After its upgrade, it dials this node or is
+    /// dialled again.
     pub(super) fn refuse_peer(&mut self, id: NodeId, now: Now, effects: &mut Effects) {
         let reason = self.explain_refusal(id).expect("only peers below the level are refused");
         self.log_refusal(now, true, format_args!("refused a peer: {reason}"));

@@ -1,4 +1,5 @@
-//! Keeps the [mark](BanMark) of this node's ban on its other disks, and enforces one whose keyring is lost.
+//! Keeps the [mark](BanMark) of this node's ban on its other disks, and enforces one whose keyring
+//! is lost.
 
 use std::time::Duration;
 

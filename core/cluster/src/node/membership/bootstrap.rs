@@ -32,7 +32,8 @@ impl ContactStatus {
 }
 
 impl Membership {
-    /// Looks for a node at this address from now on. The first attempt is made at once, even during a backoff.
+    /// Looks for a node at this address from now on. The first attempt is made at once, even during
+    /// a backoff.
     pub(in crate::node) fn add_contact(&mut self, contact: Contact, now: Now) {
         let Contact { id: expected, address } = contact;
         if let Some(id) = expected {
@@ -68,7 +69,8 @@ impl Membership {
         })
     }
 
-    /// Records a failed attempt at a peer, if this node was told to look for it at the same address.
+    /// Records a failed attempt at a peer, if this node was told to look for it at the same
+    /// address.
     pub(super) fn record_contact_error(&mut self, peer: NodeId, address: &str, reason: &str) {
         let is_match = |bootstrap: &&mut Bootstrap| {
             bootstrap.expected == Some(peer) && canonicalize_address(&bootstrap.address) == address
@@ -79,8 +81,8 @@ impl Membership {
     }
 
     pub(super) fn should_dial(&self, bootstrap: &Bootstrap) -> bool {
-        // The node last met there is looked for at its own addresses. If it stays away, another may be there by now. An
-        // expected node that is known as a peer is dialled as such.
+        // The node last met there is looked for at its own addresses. If it stays away, another may
+        // be there by now. An expected node that is known as a peer is dialled as such.
         let peer = bootstrap.expected.and_then(|id| self.peers.get(&id));
         let known = peer.is_some_and(|peer| peer.addresses.contains(&bootstrap.address));
         let is_connected =

@@ -19,15 +19,17 @@ use crate::node::{
 /// The maximum number of concurrent connection attempts.
 pub(super) const DIALS_MAX: usize = 16;
 
-/// The timeout of an attempt without a report from the host. Longer than TCP and the handshake may take together.
+/// The timeout of an attempt without a report from the host. Longer than TCP and the handshake may
+/// take together.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The longest wait before this node retries an address at which it has met itself. A name may stand for all nodes of a
-/// cluster, so another node may answer next time. That happens soon enough, because the first waits are short.
+/// The longest wait before this node retries an address at which it has met itself. A name may
+/// stand for all nodes of a cluster, so another node may answer next time. That happens soon
+/// enough, because the first waits are short.
 const SELF_DIAL_BACKOFF_MAX: Duration = Duration::from_mins(5);
 
-/// The longest wait between attempts at a member that lacks the ban. It may be unable to dial this node, and its
-/// [hearing](super::hearing) is short.
+/// The longest wait between attempts at a member that lacks the ban. It may be unable to dial this
+/// node, and its [hearing](super::hearing) is short.
 const UNAWARE_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The target of a connection attempt.
@@ -129,7 +131,8 @@ impl Membership {
         }
     }
 
-    /// Whether an unknown node answers at the last address of a peer. A member there only means that the address is outdated.
+    /// Whether an unknown node answers at the last address of a peer. A member there only means
+    /// that the address is outdated.
     pub(in crate::node) fn is_displaced(&self, peer: &PeerState) -> bool {
         peer.wrong_peer.is_some_and(|found| !self.peers.contains_key(&found))
     }
@@ -137,7 +140,8 @@ impl Membership {
     /// Handles an attempt that has reached this node itself.
     fn handle_self_dial(&mut self, now: Now, attempt: DialAttempt) {
         match attempt.target {
-            // The peer is not there. Keep the address: otherwise, gossip would add it again and again.
+            // The peer is not there. Keep the address: otherwise, gossip would add it again and
+            // again.
             DialTarget::Peer(_) | DialTarget::Relayed { .. } => {
                 self.handle_dial_failure(now, attempt, OWN_ADDRESS_ERROR)
             }
@@ -209,8 +213,8 @@ impl Membership {
         })
     }
 
-    /// Starts the attempts that are due, up to the limit. The one that has waited longest goes first, so that
-    /// unreachable peers do not use up the limit.
+    /// Starts the attempts that are due, up to the limit. The one that has waited longest goes
+    /// first, so that unreachable peers do not use up the limit.
     pub(super) fn start_due_dials(&mut self, now: Now, effects: &mut Effects) {
         let places = self.bootstrap.iter().enumerate();
         let places = places.filter(|(_, place)| self.should_dial(place));

@@ -1,7 +1,9 @@
-//! Detects two running machines with one node ID: a cloned virtual machine, or a restored backup beside the original.
+//! Detects two running machines with one node ID: a cloned virtual machine, or a restored backup
+//! beside the original.
 //!
-//! Each process has a random number. After a restart, the earlier process answers nothing that was sent after the later
-//! one was heard. So if each of two processes does, both run. Nothing tells which is the original, so both are refused.
+//! Each process has a random number. After a restart, the earlier process answers nothing that was
+//! sent after the later one was heard. So if each of two processes does, both run. Nothing tells
+//! which is the original, so both are refused.
 
 use mews_base::{id::NodeId, time::Now};
 
@@ -39,7 +41,8 @@ impl Membership {
         }
     }
 
-    /// The machines that run with the ID of this node, as a peer reports them, or with that of a peer. Usually none.
+    /// The machines that run with the ID of this node, as a peer reports them, or with that of a
+    /// peer. Usually none.
     pub(in crate::node) fn list_duplicates(&self, id: NodeId) -> Vec<Machine> {
         if id == self.me {
             let reports = self.up_peers().map(|(_, peer)| &peer.own_duplicates);

@@ -32,8 +32,8 @@ use crate::{
 /// The timeout of an exchange.
 pub(super) const GOSSIP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A greater clock difference causes a warning. Signatures of requests tolerate 15 minutes, but the last writer wins by
-/// its clock.
+/// A greater clock difference causes a warning. Signatures of requests tolerate 15 minutes, but the
+/// last writer wins by its clock.
 const CLOCK_SKEW_MAX_MILLIS: i64 = 3_000;
 
 /// The number of peers listed in a message. The first one on a connection lists all.
@@ -62,7 +62,8 @@ impl Membership {
         chosen
     }
 
-    /// Sends a new lineage to all peers that do not have it: at once if some lack a layout, otherwise soon.
+    /// Sends a new lineage to all peers that do not have it: at once if some lack a layout,
+    /// otherwise soon.
     pub(in crate::node) fn broadcast_lineage(&mut self, now: Now, summary: &LineageSummary) {
         let behind = self.gossip_peers().filter(|(_, peer)| peer.digest != Some(summary.digest));
         let (behind, lacks): (BTreeSet<NodeId>, Vec<bool>) =
@@ -75,9 +76,9 @@ impl Membership {
         self.urgent_peers = behind;
     }
 
-    /// Sends to some urgent peers, first those that are new or lack a layout. If there are none, the pause until
-    /// the next round grows with the cluster, because every node reports its progress. Peers that are told later hear
-    /// it from others.
+    /// Sends to some urgent peers, first those that are new or lack a layout. If there are none,
+    /// the pause until the next round grows with the cluster, because every node reports its
+    /// progress. Peers that are told later hear it from others.
     pub(super) fn send_urgent_gossip(
         &mut self,
         now: Now,
@@ -104,8 +105,8 @@ impl Membership {
         }
     }
 
-    /// Call this after merging a peer's lineage. If the peer lacks something that was not sent to it yet, it gets that
-    /// at once.
+    /// Call this after merging a peer's lineage. If the peer lacks something that was not sent to
+    /// it yet, it gets that at once.
     pub(in crate::node) fn push_lineage_if_behind(
         &mut self,
         peer: NodeId,
@@ -233,8 +234,8 @@ impl Membership {
         (gossip, Bytes::new())
     }
 
-    /// Handles gossip that came through `link`. Returns its news; `None` if the peer belongs to another cluster, is
-    /// refused, or has to wait for the hearing.
+    /// Handles gossip that came through `link`. Returns its news; `None` if the peer belongs to
+    /// another cluster, is refused, or has to wait for the hearing.
     pub(in crate::node) fn handle_gossip(
         &mut self,
         now: Now,
@@ -304,7 +305,8 @@ impl Membership {
         let before = entry.info.replace(info);
         let counts = before.as_ref().and_then(|info| info.missing).zip(missing);
         let has_fetched = counts.is_some_and(|(earlier, later)| later.bytes < earlier.bytes);
-        // Syncs have skipped it while it was recovering, or during a restart that no connection has shown.
+        // Syncs have skipped it while it was recovering, or during a restart that no connection has
+        // shown.
         self.needs_sync |=
             before.is_some_and(|info| info.boot != boot || info.recovering && !is_recovering);
         self.record_level(peer, level, now);
@@ -323,7 +325,8 @@ impl Membership {
         if gossip.missed_write && (entry.digest.is_none() || entry.gossiped_at.is_none()) {
             self.full_copy_sync.distrust_rows();
         }
-        // On a line that drops, the peer never stops comparing. Once it fetches, its own count has what it still lacks.
+        // On a line that drops, the peer never stops comparing. Once it fetches, its own count has
+        // what it still lacks.
         if (!is_comparing || has_fetched) && !entry.missed_write {
             entry.missed_bytes = 0;
         }

@@ -17,7 +17,8 @@ use crate::{
     trust::Keyring,
 };
 
-/// One side of a gossip exchange. The payload contains the sender's lineage if the receiver lacks part of it.
+/// One side of a gossip exchange. The payload contains the sender's lineage if the receiver lacks
+/// part of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gossip {
     #[serde(rename = "c")]
@@ -37,11 +38,12 @@ pub struct Gossip {
     /// The hash of the sender's lineage; `None` if that is empty.
     #[serde(rename = "l")]
     pub lineage_digest: Option<LineageDigest>,
-    /// The hash of the layouts in that lineage. A receiver with the same layouts sends its lineage without them.
+    /// The hash of the layouts in that lineage. A receiver with the same layouts sends its lineage
+    /// without them.
     #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
     pub layouts_hash: Option<Hash>,
-    /// The greatest [`NodeInfo::progress`] of the receiver that the sender knows. If the receiver's own is smaller, its
-    /// disks were restored from an older state.
+    /// The greatest [`NodeInfo::progress`] of the receiver that the sender knows. If the receiver's
+    /// own is smaller, its disks were restored from an older state.
     #[serde(rename = "y", default, skip_serializing_if = "is_default")]
     pub receiver_progress: u64,
     /// A random number of the sender's process.
@@ -82,8 +84,8 @@ pub struct NodeInfo {
     /// The public address, if the operator has set one.
     #[serde(rename = "a", default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// The port that the node listens on, if any. Together with the host of an incoming connection, it gives another
-    /// possible address.
+    /// The port that the node listens on, if any. Together with the host of an incoming connection,
+    /// it gives another possible address.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
     /// The space of all data directories together; `None` before the first measurement.
@@ -95,7 +97,8 @@ pub struct NodeInfo {
     /// Rows that the node holds back: they were deleted elsewhere, or are the only copies.
     #[serde(rename = "k", default, skip_serializing_if = "is_default")]
     pub unconfirmed: u64,
-    /// The newest layout version for which the present holders have all rows that the node no longer holds.
+    /// The newest layout version for which the present holders have all rows that the node no
+    /// longer holds.
     #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
     pub handed_over: Option<u64>,
     /// A counter that increases while the node is in use. It is on disk before it is sent.
@@ -144,7 +147,8 @@ pub struct Network {
     /// In a large cluster, only some: first those with a relay or with missed writes.
     #[serde(rename = "l", default, skip_serializing_if = "Vec::is_empty")]
     pub lines: Vec<Line>,
-    /// Its addresses in its own network. Only sent through relays: the receiver may be behind the same router.
+    /// Its addresses in its own network. Only sent through relays: the receiver may be behind the
+    /// same router.
     #[serde(rename = "a", default, skip_serializing_if = "Vec::is_empty")]
     pub local_addresses: Vec<String>,
     /// An estimate of the time in which it fetches its missing blocks.
@@ -204,7 +208,8 @@ pub struct Notices {
     /// It has read all its rows once, so those keys are complete.
     #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
     pub are_keys_counted: bool,
-    /// It may have missed writes since it last compared its rows and blocks, or the check of its block files is due.
+    /// It may have missed writes since it last compared its rows and blocks, or the check of its
+    /// block files is due.
     #[serde(rename = "b", default, skip_serializing_if = "std::ops::Not::not")]
     pub may_lack_writes: bool,
     #[serde(rename = "h", default, skip_serializing_if = "is_default")]
@@ -236,7 +241,8 @@ pub enum DoubtState {
     #[default]
     #[serde(rename = "o")]
     Open,
-    /// The node is still comparing its rows, and may hold back more. A further row would cancel a restoration.
+    /// The node is still comparing its rows, and may hold back more. A further row would cancel a
+    /// restoration.
     #[serde(rename = "g")]
     Growing,
     /// A restoration has failed, because the other nodes have erased the data of these rows.
@@ -247,7 +253,8 @@ pub enum DoubtState {
 /// The deleted data that the daily snapshots and the trash of a node keep.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HoldSummary {
-    /// The times in the names of the daily snapshots whose blocks stay, oldest first. Only its own node knows.
+    /// The times in the names of the daily snapshots whose blocks stay, oldest first. Only its own
+    /// node knows.
     #[serde(skip)]
     pub offered: Vec<Timestamp>,
     /// The earliest of them that has all partitions of the node in the newest layout.
@@ -342,7 +349,8 @@ impl CertificateInfo {
 /// Problems that affect clients: disks that refuse data, and failed requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// The space on the metadata disk, including free pages of the database; `None` before the first measurement.
+    /// The space on the metadata disk, including free pages of the database; `None` before the
+    /// first measurement.
     #[serde(rename = "m", default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Space>,
     /// Directories that should be writable, but are not.
@@ -358,7 +366,8 @@ pub struct Condition {
 pub struct DiskReport {
     /// The data directories in the order of the configuration, then the metadata directory.
     pub disks: Vec<DiskStatus>,
-    /// The space of all data directories together; `None` if unknown. A directory that is not writable has none.
+    /// The space of all data directories together; `None` if unknown. A directory that is not
+    /// writable has none.
     pub data: Option<Space>,
     /// See [`Condition::metadata`].
     pub metadata: Option<Space>,
@@ -387,8 +396,8 @@ pub struct DiskFill {
 /// Blocks with references on a node, but perhaps without a file. Counted every few seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingBlocks {
-    /// The newest layout version whose rows the node had synced before it counted. Blocks that a later version assigns
-    /// to it may be missing from the count.
+    /// The newest layout version whose rows the node had synced before it counted. Blocks that a
+    /// later version assigns to it may be missing from the count.
     #[serde(rename = "v")]
     pub version: u64,
     /// Blocks in the queue: to be checked, and fetched if missing.
@@ -440,7 +449,8 @@ pub struct Known {
     /// In gossip only while the node is down.
     #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
-    /// Only in the file of peers: this node has kept a quorum, and has refused a recovery of that one.
+    /// Only in the file of peers: this node has kept a quorum, and has refused a recovery of that
+    /// one.
     #[serde(rename = "f", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_forked: bool,
     /// Only in the file of peers: the beginning of a member's present absence.

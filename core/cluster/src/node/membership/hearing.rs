@@ -1,5 +1,6 @@
-//! The hearing: a node that starts may have missed a ban. So it collects the keyrings of the members that it can reach,
-//! before it admits any peer or handles any gossip. Otherwise, a thief with the shorter line would win.
+//! The hearing: a node that starts may have missed a ban. So it collects the keyrings of the
+//! members that it can reach, before it admits any peer or handles any gossip. Otherwise, a thief
+//! with the shorter line would win.
 
 use std::{
     cmp::Reverse,
@@ -21,10 +22,12 @@ use crate::{
     trust::Keyring,
 };
 
-/// Long enough for a member that can only dial in, and shorter than the wait for a peer's count of progress.
+/// Long enough for a member that can only dial in, and shorter than the wait for a peer's count of
+/// progress.
 const HEARING_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// From this number of heard peers on, only those with a role are added: a thief can make any number of IDs.
+/// From this number of heard peers on, only those with a role are added: a thief can make any
+/// number of IDs.
 const HEARD_MAX: usize = 16;
 
 pub(super) struct Hearing {
@@ -91,7 +94,8 @@ impl Membership {
         }
     }
 
-    /// Whether a member has answered, or is known not to run. After any other failure, it may still dial in.
+    /// Whether a member has answered, or is known not to run. After any other failure, it may still
+    /// dial in.
     fn is_heard_or_off(&self, hearing: &Hearing, id: NodeId) -> bool {
         let refuses = |address: &String| hearing.refusals.contains(&(id, address.clone()));
         let is_off = self.peers.get(&id).is_some_and(|peer| {
@@ -101,8 +105,8 @@ impl Membership {
         is_off || hearing.heard.contains_key(&id) || self.is_locked_out(id)
     }
 
-    /// Ends the hearing if it is time to, and merges the keyrings. Returns the gossip that can be handled now. After that,
-    /// call [`Self::admit_connected_peers`].
+    /// Ends the hearing if it is time to, and merges the keyrings. Returns the gossip that can be
+    /// handled now. After that, call [`Self::admit_connected_peers`].
     pub(in crate::node) fn end_hearing_if_due(
         &mut self,
         now: Now,
@@ -118,7 +122,8 @@ impl Membership {
         let mut keyrings: Vec<(NodeId, &Keyring)> = heard
             .iter()
             .filter_map(|(id, held)| Some((*id, held.gossip.keyring.as_ref()?)))
-            // Bans that this node has are no choice: the operator may have settled their rivalry here.
+            // Bans that this node has are no choice: the operator may have settled their rivalry
+            // here.
             .filter(|(_, theirs)| own.lacks_ban_of(theirs))
             .filter(|(id, theirs)| !self.is_locked_out(*id) && !self.is_rival(*id, theirs))
             .collect();
@@ -136,8 +141,8 @@ impl Membership {
         if self.obeys_nobody() {
             return Some(Vec::new());
         }
-        // The latest ban comes first, because it locks out the senders of other keyrings. It counts even if its
-        // connection has ended since.
+        // The latest ban comes first, because it locks out the senders of other keyrings. It counts
+        // even if its connection has ended since.
         sort::by_key(&mut keyrings, |(_, theirs)| Reverse(theirs.count_bans()));
         for (id, theirs) in keyrings {
             if !self.is_locked_out(id) {

@@ -18,10 +18,12 @@ use crate::{
 /// 32 Mbit/s. In a local network, busy connections and processors measure far less than it carries.
 const FAST_LOCAL_RATE: u64 = 4_000_000;
 
-/// 20 Mbit/s, for a distant peer without a measurement. The first blocks correct that within a second.
+/// 20 Mbit/s, for a distant peer without a measurement. The first blocks correct that within a
+/// second.
 const ASSUMED_RATE: u64 = 2_500_000;
 
-/// In a local network, a slow measurement is mostly due to load, and expires. Those of distant lines are kept.
+/// In a local network, a slow measurement is mostly due to load, and expires. Those of distant
+/// lines are kept.
 const SLOW_RATE_TTL: Duration = Duration::from_mins(1);
 
 /// How long the status says that a node yields. An ordinary upload leaves short gaps.
@@ -42,8 +44,8 @@ impl Membership {
         self.peers.get_mut(&peer)
     }
 
-    /// Records the round-trip time of a connection, as measured by pings. Gossip would include the processing time of
-    /// both ends.
+    /// Records the round-trip time of a connection, as measured by pings. Gossip would include the
+    /// processing time of both ends.
     pub(in crate::node) fn record_rtt(&mut self, now: Instant, link: LinkId, rtt: Duration) {
         if let Some(peer) = self.find_peer_using(link) {
             peer.rtt = Some(rtt);
@@ -132,7 +134,8 @@ impl Membership {
             is_yielding: peer.rates.yielded_at.is_some(),
         });
         let mut lines: Vec<Line> = lines.collect();
-        // Each node begins with its successors, so that all nodes together cover the pairs of zones.
+        // Each node begins with its successors, so that all nodes together cover the pairs of
+        // zones.
         sort::by_key(&mut lines, |line| {
             (
                 Reverse((line.missed_bytes > 0, line.relay.is_some(), line.is_yielding)),

@@ -27,8 +27,8 @@ pub(in crate::node) struct Link {
     pub(in crate::node) boot: Option<u64>,
     /// The process at the other end, once it has sent its number.
     process: Option<Process>,
-    /// When the dialling end last showed that it uses this connection: when it was established, or at the peer's latest
-    /// request.
+    /// When the dialling end last showed that it uses this connection: when it was established, or
+    /// at the peer's latest request.
     used_at: Instant,
     /// When blocks last passed it, if it is relayed.
     busy_at: Instant,
@@ -114,8 +114,8 @@ impl Links {
         self.of_peer(peer).any(|(_, link)| link.relay.is_none())
     }
 
-    /// Like [`Links::is_direct`], for peers in ascending order. The node asks about all of them after each event, and a
-    /// pass over both lists is several times faster than a hundred lookups.
+    /// Like [`Links::is_direct`], for peers in ascending order. The node asks about all of them
+    /// after each event, and a pass over both lists is several times faster than a hundred lookups.
     pub(in crate::node) fn direct_checker(&self) -> impl FnMut(&NodeId) -> bool {
         let mut up = self.by_peer.keys().peekable();
         move |peer| loop {
@@ -137,8 +137,9 @@ impl Links {
         ids.filter_map(|id| Some((*id, self.by_id.get(id)?)))
     }
 
-    /// Records the boot number of the peer behind `id`. Connections to its earlier processes are dead, whatever TCP
-    /// says. They are removed and returned. A newer connection may lead to another machine, so it stays to be probed.
+    /// Records the boot number of the peer behind `id`. Connections to its earlier processes are
+    /// dead, whatever TCP says. They are removed and returned. A newer connection may lead to
+    /// another machine, so it stays to be probed.
     pub(in crate::node) fn record_boot(&mut self, id: LinkId, boot: u64) -> Vec<LinkId> {
         let Some(link) = self.by_id.get_mut(&id) else { return Vec::new() };
         link.boot = Some(boot);
@@ -173,7 +174,8 @@ impl Links {
         self.by_peer.values().filter(is_contested).flatten().copied().collect()
     }
 
-    /// The processes of a peer that are proven to run at the same time, each with one of its connections.
+    /// The processes of a peer that are proven to run at the same time, each with one of its
+    /// connections.
     pub(in crate::node) fn list_concurrent(&self, peer: NodeId) -> Vec<(&Link, &Process)> {
         let links = || self.of_peer(peer).map(|(_, link)| link);
         let concurrent = links().filter(|link| {
@@ -187,8 +189,9 @@ impl Links {
         found
     }
 
-    /// Records a request that came through `id`. If the peer has dialled this connection, it uses it, and so does this
-    /// node. Of relayed connections, the newest counts: requests still arrive through a thin relay after a move.
+    /// Records a request that came through `id`. If the peer has dialled this connection, it uses
+    /// it, and so does this node. Of relayed connections, the newest counts: requests still arrive
+    /// through a thin relay after a move.
     pub(in crate::node) fn record_request(&mut self, id: LinkId, now: Instant) {
         if let Some(link) =
             self.by_id.get_mut(&id).filter(|link| !link.outbound && link.relay.is_none())
@@ -210,9 +213,10 @@ impl Links {
         }
     }
 
-    /// The connection to use, if there are several: a direct one, if any. Both ends choose one that the node with the
-    /// lesser id has dialled. That node chooses the newest, and the other end the one with the latest request. The
-    /// order in which they came up does not help there, because it may differ between the two ends.
+    /// The connection to use, if there are several: a direct one, if any. Both ends choose one that
+    /// the node with the lesser id has dialled. That node chooses the newest, and the other end the
+    /// one with the latest request. The order in which they came up does not help there, because it
+    /// may differ between the two ends.
     pub(in crate::node) fn choose_link(&self, me: NodeId, peer: NodeId) -> Option<LinkId> {
         let best = |(id, link): &(LinkId, &Link)| {
             (
@@ -225,9 +229,9 @@ impl Links {
         self.of_peer(peer).min_by_key(best).map(|(id, _)| id)
     }
 
-    /// Connections that `me` has dialled, that have been up since `before`, and that neither end chooses. If `me` has
-    /// dialled the chosen one too, the peer must have answered through it after the other was up at both ends, which
-    /// takes at most `handshake`.
+    /// Connections that `me` has dialled, that have been up since `before`, and that neither end
+    /// chooses. If `me` has dialled the chosen one too, the peer must have answered through it
+    /// after the other was up at both ends, which takes at most `handshake`.
     pub(in crate::node) fn list_redundant(
         &self,
         me: NodeId,

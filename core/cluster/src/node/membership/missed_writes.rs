@@ -1,6 +1,8 @@
-//! Tracks whether this node may have missed a reference to one of its blocks. Such a node deletes no block.
+//! Tracks whether this node may have missed a reference to one of its blocks. Such a node deletes
+//! no block.
 //!
-//! The absence of a peer alone is no reason: the nodes that still have a quorum must free space meanwhile.
+//! The absence of a peer alone is no reason: the nodes that still have a quorum must free space
+//! meanwhile.
 
 use std::time::Duration;
 
@@ -23,7 +25,8 @@ pub(in crate::node) struct MissedWrites {
 enum Fetched {
     #[default]
     Unknown,
-    /// Further writes were missed during that sync, as they are during each sync on a saturated line.
+    /// Further writes were missed during that sync, as they are during each sync on a saturated
+    /// line.
     Before(Instant),
     All,
 }
@@ -47,7 +50,8 @@ impl MissedWrites {
             if self.has_missed_since_sync_began { Fetched::Before(began) } else { Fetched::All };
     }
 
-    /// A copy shares only blocks that have a reference. So a write of the last `block_delay` needs no block that is due.
+    /// A copy shares only blocks that have a reference. So a write of the last `block_delay` needs
+    /// no block that is due.
     pub(in crate::node) fn may_need_due_block(self, now: Instant, block_delay: Duration) -> bool {
         match self.fetched {
             Fetched::Unknown => true,

@@ -1,8 +1,9 @@
 //! Membership: connections to all other nodes, their addresses, and gossip.
 //!
-//! Every node keeps a connection to every other one (a full mesh). It starts with one address, where it learns of the
-//! other nodes. A node whose address has changed dials the others itself, and they tell the rest. Every second, a node
-//! exchanges its state with a few others that lack some of it; after a layout change, it does so at once.
+//! Every node keeps a connection to every other one (a full mesh). It starts with one address,
+//! where it learns of the other nodes. A node whose address has changed dials the others itself,
+//! and they tell the rest. Every second, a node exchanges its state with a few others that lack
+//! some of it; after a layout change, it does so at once.
 
 mod address_memory;
 mod admission;
@@ -69,8 +70,8 @@ use mews_base::{
 };
 use mews_wire::WireError;
 
-/// The maximum number of nodes to remember. Clusters have a hundred at most; the limit bounds the memory that a faulty
-/// peer can use.
+/// The maximum number of nodes to remember. Clusters have a hundred at most; the limit bounds the
+/// memory that a faulty peer can use.
 pub(super) const PEERS_MAX: usize = 512;
 
 /// The maximum length of a host name to remember (RFC 1035 §2.3.4).
@@ -88,18 +89,20 @@ const GOSSIP_FANOUT: usize = 3;
 /// The number of peers per round of urgent gossip, after a change.
 const URGENT_FANOUT: usize = 8;
 
-/// The interval between urgent rounds. Peers forward the change, so it reaches a hundred nodes within three rounds.
+/// The interval between urgent rounds. Peers forward the change, so it reaches a hundred nodes
+/// within three rounds.
 const URGENT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The same for changes without a new layout, which only report the progress of nodes. Many of them happen at once, so
-/// they are collected for a moment. Late nodes take the steps of a layout at most a second later.
+/// The same for changes without a new layout, which only report the progress of nodes. Many of them
+/// happen at once, so they are collected for a moment. Late nodes take the steps of a layout at
+/// most a second later.
 const TRACKER_GOSSIP_DELAY: Duration = Duration::from_millis(200);
 
 /// The number of addresses sent for each peer.
 pub(super) const GOSSIP_ADDRESSES_MAX: usize = 4;
 
-/// The minimum age of two connections before a superfluous one is closed: all requests through it have been answered by
-/// then.
+/// The minimum age of two connections before a superfluous one is closed: all requests through it
+/// have been answered by then.
 const REDUNDANT_LINK_AGE: Duration = Duration::from_mins(1);
 
 /// A node without a role is forgotten after it has been disconnected for this long.
@@ -142,7 +145,8 @@ pub(super) struct Membership {
     me: NodeId,
     pub(super) started_at: Instant,
     pub(super) info: NodeInfo,
-    /// The `HOST:PORT` at which this node listens: for people on this machine, if no other address is known.
+    /// The `HOST:PORT` at which this node listens: for people on this machine, if no other address
+    /// is known.
     pub(super) listen_address: Option<String>,
     /// Its addresses in its own network, the latest first.
     pub(super) local_addresses: Vec<String>,
@@ -159,9 +163,11 @@ pub(super) struct Membership {
     pub(super) peers: BTreeMap<NodeId, PeerState>,
     /// Peers below this level are refused.
     required_level: LevelRequirement,
-    /// The layouts have a recovery. So a peer may be on another side of a fork, and is admitted only after its gossip.
+    /// The layouts have a recovery. So a peer may be on another side of a fork, and is admitted
+    /// only after its gossip.
     pub(super) has_recovery: bool,
-    /// Lost nodes that may be the other side of a fork. Their addresses are kept and passed on, so that the sides meet.
+    /// Lost nodes that may be the other side of a fork. Their addresses are kept and passed on, so
+    /// that the sides meet.
     pub(super) suspects: BTreeSet<NodeId>,
     /// See [`Gossip::process`](super::gossip::Gossip::process).
     process: u64,
@@ -174,7 +180,8 @@ pub(super) struct Membership {
     urgent_at: Instant,
     save_at: Option<Instant>,
     pub(super) progress: ProgressCounter,
-    /// This node may lack rows that others have: it was disconnected from one of them, or a peer says so.
+    /// This node may lack rows that others have: it was disconnected from one of them, or a peer
+    /// says so.
     pub(super) needs_sync: bool,
     pub(super) missed_writes: missed_writes::MissedWrites,
     pub(super) full_copy_sync: FullCopySync,
@@ -225,7 +232,8 @@ impl Membership {
             next_warning_at: now.mono,
             seed,
         };
-        // Peers send the same addresses, so a damaged file must not prevent a start. The next save replaces it.
+        // Peers send the same addresses, so a damaged file must not prevent a start. The next save
+        // replaces it.
         match saved.map_or(Ok(Vec::new()), peers_file::decode_peers) {
             Ok(known) => {
                 let own = known.iter().find(|known| known.id == me);
@@ -251,7 +259,8 @@ impl Membership {
         this
     }
 
-    /// Forgets a peer. If it is still running, it reconnects by itself, or is found at a configured address.
+    /// Forgets a peer. If it is still running, it reconnects by itself, or is found at a configured
+    /// address.
     pub(super) fn forget_peer(&mut self, peer: NodeId, now: Now, effects: &mut Effects) {
         self.close_links_to(peer, now, effects);
         if self.peers.remove(&peer).is_some() {
@@ -333,7 +342,8 @@ impl Membership {
         self.links.get(link).map(|link| link.peer)
     }
 
-    /// Records that a peer lacks rows that others have. It is told once it is connected, and fetches them.
+    /// Records that a peer lacks rows that others have. It is told once it is connected, and
+    /// fetches them.
     pub(super) fn record_missed_write(&mut self, peer: NodeId, bytes: usize) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.missed_write = true;
@@ -400,7 +410,8 @@ impl Membership {
         self.probe_path(id, effects);
     }
 
-    /// How long this node has been disconnected from `id`, or has known it without ever being connected.
+    /// How long this node has been disconnected from `id`, or has known it without ever being
+    /// connected.
     pub(super) fn downtime(&self, id: NodeId, now: Now) -> Duration {
         if self.is_up(id) {
             return Duration::ZERO;
@@ -439,7 +450,8 @@ impl Membership {
             entry.own_duplicates = Vec::new();
         }
         if !is_up && relay.is_some() {
-            // The relay may have ended, and the direct path may have recovered since the last attempt.
+            // The relay may have ended, and the direct path may have recovered since the last
+            // attempt.
             entry.backoff = DialBackoff::default();
             entry.address_index = 0;
         } else if !is_up || (relay.is_none() && !self.links.is_direct(peer)) {
@@ -461,7 +473,8 @@ impl Membership {
         self.log_refusal(now, by_mistake, line);
     }
 
-    /// Logs a refusal. Refused nodes retry, so warnings are rate-limited, and only for misconfigurations.
+    /// Logs a refusal. Refused nodes retry, so warnings are rate-limited, and only for
+    /// misconfigurations.
     pub(super) fn log_refusal(
         &mut self,
         now: Now,
@@ -545,7 +558,8 @@ impl Membership {
         let before = |age| Instant(now.mono.0.saturating_sub(to_nanos(age)));
         let mut close =
             self.links.list_redundant(self.me, before(REDUNDANT_LINK_AGE), DIAL_TIMEOUT);
-        // A peer of another cluster closes the connection itself as soon as it knows. If it does not, this node does.
+        // A peer of another cluster closes the connection itself as soon as it knows. If it does
+        // not, this node does.
         let foreign = self.peers.iter().filter(|(_, peer)| peer.foreign_cluster.is_some());
         for (link, state) in foreign.flat_map(|(id, _)| self.links.of_peer(*id)) {
             if state.since < before(FOREIGN_LINK_AGE) {
@@ -555,7 +569,8 @@ impl Membership {
         for link in close {
             self.close_link(link, now, effects);
         }
-        // By the monotonic clock: a board without a battery starts in 1970, and then jumps to the present.
+        // By the monotonic clock: a board without a battery starts in 1970, and then jumps to the
+        // present.
         let gone = self.peers.iter().filter(|(id, peer)| {
             peer.down_since < before(FORGET_PEER_AFTER)
                 && !summary.members.contains(id)

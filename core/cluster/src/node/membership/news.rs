@@ -1,4 +1,5 @@
-//! Decides which peers get gossip: those that lack news of this node. An idle cluster is nearly silent.
+//! Decides which peers get gossip: those that lack news of this node. An idle cluster is nearly
+//! silent.
 
 use std::time::Duration;
 
@@ -20,14 +21,15 @@ use crate::{
 /// Without news, a peer gets the exact figures this often, and its clock is compared.
 const IDLE_GOSSIP_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The interval for peers on another side of a fork. Their lineages always differ, so each exchange carries both.
+/// The interval for peers on another side of a fork. Their lineages always differ, so each exchange
+/// carries both.
 const FORK_GOSSIP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A smaller jump of a clock causes no gossip.
 pub(super) const CLOCK_JUMP_MIN: Duration = Duration::from_secs(2);
 
-/// Other programs change the free space all the time. So only a change by this share of it causes gossip, and by
-/// [`SPACE_GRANULARITY`] at least.
+/// Other programs change the free space all the time. So only a change by this share of it causes
+/// gossip, and by [`SPACE_GRANULARITY`] at least.
 const SPACE_CHANGE_DIVISOR: u64 = 8;
 
 const SPACE_GRANULARITY: u64 = 64 << 20;
@@ -46,7 +48,8 @@ pub(super) struct Announcement {
 }
 
 impl Membership {
-    /// The description of this node for others. Also records whether it has changed enough to cause gossip.
+    /// The description of this node for others. Also records whether it has changed enough to cause
+    /// gossip.
     pub(super) fn describe_self(&mut self, now: Now) -> NodeInfo {
         let mut info = self.info.clone();
         info.network.lines = self.list_lines();
@@ -64,8 +67,8 @@ impl Membership {
         info
     }
 
-    /// Whether a message to this peer may omit the lists of peers and lines. After a change, they are repeated for a
-    /// minute, because a peer that has just started may discard some messages.
+    /// Whether a message to this peer may omit the lists of peers and lines. After a change, they
+    /// are repeated for a minute, because a peer that has just started may discard some messages.
     pub(super) fn has_current_lists(&self, id: NodeId, now: Now) -> bool {
         let changed_at = self.announcement.changed_at.max(self.peers_changed_at);
         self.peers.get(&id).is_some_and(|peer| {
@@ -82,8 +85,8 @@ impl Membership {
         summary: &LineageSummary,
     ) -> Vec<NodeId> {
         self.describe_self(now);
-        // An older reply of this node may arrive after the update. So repeat the update once all replies have timed
-        // out.
+        // An older reply of this node may arrive after the update. So repeat the update once all
+        // replies have timed out.
         let changed = self.announcement.changed_at;
         let repeat_at = self.announcement.changed_at.after(GOSSIP_TIMEOUT);
         let wanted = if now.mono >= repeat_at { repeat_at } else { changed };
@@ -106,7 +109,8 @@ impl Membership {
     }
 }
 
-/// Keeps the announced space, unless the present one differs much. Rounding would flap at the boundary of two steps.
+/// Keeps the announced space, unless the present one differs much. Rounding would flap at the
+/// boundary of two steps.
 fn keep_similar_space(announced: Option<Space>, present: Option<Space>) -> Option<Space> {
     let Some((old, new)) = announced.zip(present) else { return present };
     let is_near =

@@ -23,20 +23,23 @@ use crate::{
     view::{PeerClock, SlowRates},
 };
 
-/// The maximum number of addresses of a node: the operator's, some that peers have seen, and some outdated ones.
+/// The maximum number of addresses of a node: the operator's, some that peers have seen, and some
+/// outdated ones.
 pub(in crate::node) const ADDRESSES_MAX: usize = 8;
 
 /// The maximum length of `HOST:PORT`: a domain name has at most 253 characters (RFC 1035 §2.3.4).
 const ADDRESS_LEN_MAX: usize = 253 + 6;
 
-/// Doubles with each round through the addresses. A home line that was cut is in use again within a minute of its recovery, and
-/// fifty disconnected nodes cost two attempts per second.
+/// Doubles with each round through the addresses. A home line that was cut is in use again within a
+/// minute of its recovery, and fifty disconnected nodes cost two attempts per second.
 pub(in crate::node) const DIAL_BACKOFF: Backoff = Backoff::from_secs(1, 30);
 
-/// A connection that has lasted this long counts as stable. Longer than it takes to notice a silent peer.
+/// A connection that has lasted this long counts as stable. Longer than it takes to notice a silent
+/// peer.
 const STABLE_LINK_AGE: Duration = Duration::from_secs(30);
 
-/// The number of consecutive failures after which all addresses of a peer count as outdated, and the log says so.
+/// The number of consecutive failures after which all addresses of a peer count as outdated, and
+/// the log says so.
 pub(in crate::node) const FAILURES_UNTIL_DOWN: u32 = 5;
 
 /// Whether this could be the address of a node.
@@ -49,8 +52,8 @@ pub(in crate::node) fn is_address(text: &str) -> bool {
         })
 }
 
-/// The canonical form of an address. A node that listens on `[::]` sees IPv4 addresses mapped to IPv6 ones (RFC 4291
-/// §2.5.5.2), which hosts without IPv6 cannot dial.
+/// The canonical form of an address. A node that listens on `[::]` sees IPv4 addresses mapped to
+/// IPv6 ones (RFC 4291 §2.5.5.2), which hosts without IPv6 cannot dial.
 pub(in crate::node) fn canonicalize_address(address: &str) -> String {
     match address.parse::<SocketAddr>() {
         Ok(socket) if socket.ip().to_canonical() != socket.ip() => {
@@ -84,14 +87,15 @@ impl DialBackoff {
         let rounds = self.failures / u32::try_from(round.max(1)).unwrap_or(u32::MAX);
         self.failures = self.failures.saturating_add(1);
         let wait = Backoff { max: limit, ..DIAL_BACKOFF }.delay(rounds);
-        // Half of the wait is random, so that nodes which lost each other at the same time do not retry at the same
-        // time.
+        // Half of the wait is random, so that nodes which lost each other at the same time do not
+        // retry at the same time.
         let wait = wait / 2 + Duration::from_millis(seed.below(1 + half_millis(wait)));
         self.retry_at = self.retry_at.max(now.after(wait));
     }
 
-    /// Records the end of a connection that had been up for `lifetime`. After a stable connection, the next attempt is
-    /// made at once. Otherwise it waits as after a first failure, because the cause may end the next connection too.
+    /// Records the end of a connection that had been up for `lifetime`. After a stable connection,
+    /// the next attempt is made at once. Otherwise it waits as after a first failure, because the
+    /// cause may end the next connection too.
     pub(in crate::node) fn record_disconnect(
         &mut self,
         lifetime: Duration,
@@ -118,7 +122,8 @@ pub(in crate::node) struct PeerState {
     pub(in crate::node) level: Option<Level>,
     /// Its latest known host name, which outlasts a restart of this node.
     pub(in crate::node) hostname: Option<String>,
-    /// It is connected, has the required level, and is on this side of any fork. Otherwise, only gossip passes.
+    /// It is connected, has the required level, and is on this side of any fork. Otherwise, only
+    /// gossip passes.
     pub(in crate::node) is_admitted: bool,
     pub(in crate::node) side: PeerSide,
     pub(in crate::node) separation: Separation,
@@ -135,7 +140,8 @@ pub(in crate::node) struct PeerState {
     /// The latest measurements of the connection in use.
     pub(in crate::node) rates: Rates,
     pub(in crate::node) slow_rates: SlowRates,
-    /// When the next relay may be asked for a connection to it, and how many have been asked in this round.
+    /// When the next relay may be asked for a connection to it, and how many have been asked in
+    /// this round.
     pub(in crate::node) relay_at: Instant,
     pub(in crate::node) relays_asked: usize,
     /// The relay of the latest connection in use.

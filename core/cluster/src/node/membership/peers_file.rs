@@ -17,7 +17,8 @@ const SAVE_DELAY: Duration = Duration::from_secs(5);
 /// The wait after a failed save.
 const SAVE_RETRY_DELAY: Duration = Duration::from_mins(1);
 
-/// After a start, peers need a moment to connect, and a board without a battery needs one to set its clock.
+/// After a start, peers need a moment to connect, and a board without a battery needs one to set
+/// its clock.
 const START_GRACE: Duration = Duration::from_mins(2);
 
 /// The first byte of the file.
@@ -33,7 +34,8 @@ impl Membership {
         self.save_at = Some(self.save_at.map_or(at, |planned| planned.min(at)));
     }
 
-    /// Saves the beginning and the end of each member's absence, so that restarts do not extend a planned one.
+    /// Saves the beginning and the end of each member's absence, so that restarts do not extend a
+    /// planned one.
     pub(super) fn record_absences(&mut self, now: Now, summary: &LineageSummary) {
         for (id, peer) in &mut self.peers {
             let is_absent = !peer.is_admitted && summary.members.contains(id);

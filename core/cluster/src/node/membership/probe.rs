@@ -1,8 +1,9 @@
 //! Probes, and the detection of paths that silently drop large packets (MTU black holes, RFC 2923).
 //!
-//! The packets of a handshake are small, so it works there, and the connection stalls later. So both ends send a large
-//! probe through each new connection. After two connections in a row have stalled before its answer, the node dials
-//! with a smaller TCP segment size. That binds both directions, so the accepting end needs no setting.
+//! The packets of a handshake are small, so it works there, and the connection stalls later. So
+//! both ends send a large probe through each new connection. After two connections in a row have
+//! stalled before its answer, the node dials with a smaller TCP segment size. That binds both
+//! directions, so the accepting end needs no setting.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
-//! Detects that all directories of a node were restored from a virtual machine snapshot or a backup. Such a node lacks
-//! rows, but nothing on its own disks shows it.
+//! Detects that all directories of a node were restored from a virtual machine snapshot or a
+//! backup. Such a node lacks rows, but nothing on its own disks shows it.
 //!
-//! A node increments a counter after its start and while it is in use, saves it beside its database, and only then
-//! sends it to its peers. The peers remember the greatest value and send it back. A node that receives a greater value
-//! than its own has lost rows.
+//! A node increments a counter after its start and while it is in use, saves it beside its
+//! database, and only then sends it to its peers. The peers remember the greatest value and send it
+//! back. A node that receives a greater value than its own has lost rows.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,12 +17,12 @@ use crate::{
     node::{NodeEffect, StateFile, effects::Effects, membership::Membership},
 };
 
-/// Time between two increments, each of which writes a small file. A restore to a state of the same run that is younger
-/// than this is not noticed.
+/// Time between two increments, each of which writes a small file. A restore to a state of the same
+/// run that is younger than this is not noticed.
 const INCREMENT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How long a node that has just started waits for a peer's value before it trusts its own rows. Longer than a
-/// connection takes. Without any peer, reads fail for this time.
+/// How long a node that has just started waits for a peer's value before it trusts its own rows.
+/// Longer than a connection takes. Without any peer, reads fail for this time.
 const PEER_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -52,7 +52,8 @@ impl ProgressCounter {
         self.count
     }
 
-    /// Handles the value that a peer remembers of this node. Returns whether it is the first sign of lost rows.
+    /// Handles the value that a peer remembers of this node. Returns whether it is the first sign
+    /// of lost rows.
     pub(super) fn handle_peer_report(&mut self, remembered: u64) -> bool {
         self.has_peer_report = true;
         if remembered <= self.count {
@@ -64,7 +65,8 @@ impl ProgressCounter {
 }
 
 impl Membership {
-    /// Increments the counter if it is time to. Not while rows are missing, because a restart must detect that again.
+    /// Increments the counter if it is time to. Not while rows are missing, because a restart must
+    /// detect that again.
     pub(super) fn increment_progress(&mut self, now: Now) {
         let progress = &self.progress;
         let is_due = (progress.has_writes || progress.count == progress.at_start)
@@ -82,7 +84,8 @@ impl Membership {
         }
     }
 
-    /// Remembers the count of a peer. That of a start is saved at once. Later ones wait for others, to spare the disk.
+    /// Remembers the count of a peer. That of a start is saved at once. Later ones wait for others,
+    /// to spare the disk.
     pub(super) fn remember_progress(&mut self, id: NodeId, count: u64, now: Now) {
         let Some(peer) = self.peers.get_mut(&id).filter(|peer| count > peer.progress) else {
             return;

@@ -2,10 +2,11 @@
 //!
 //! 1. A node sends a random ticket to a relay, and names the peer that it lacks.
 //! 2. If the relay has a direct connection to that peer, it remembers the ticket and forwards it.
-//! 3. Both nodes open a TCP connection to the relay, a *leg*, and show the ticket. The relay's host joins the two.
+//! 3. Both nodes open a TCP connection to the relay, a *leg*, and show the ticket. The relay's host
+//!    joins the two.
 //!
-//! The handshake is between the two ends, so the relay can neither read nor forge anything. Direct attempts go on, and
-//! a direct connection replaces the relayed one.
+//! The handshake is between the two ends, so the relay can neither read nor forge anything. Direct
+//! attempts go on, and a direct connection replaces the relayed one.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -29,8 +30,8 @@ use crate::{
     rpc::{self, Reply, Request},
 };
 
-/// The time for direct attempts before a relay is asked. The node with the greater ID waits twice as long, so that
-/// usually only one asks.
+/// The time for direct attempts before a relay is asked. The node with the greater ID waits twice
+/// as long, so that usually only one asks.
 const RELAY_DELAY: Duration = Duration::from_secs(2);
 
 /// Relays that are asked for one peer, one each second, before a pause.

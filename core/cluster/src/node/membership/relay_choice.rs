@@ -1,8 +1,9 @@
 //! Measures relays, and moves relayed connections to a faster one.
 //!
-//! Of two nodes, the one with the lesser ID decides, because both ends use its newest connection. If it has a choice, it
-//! downloads probes from each relay: the uplink is the thin side of a home's line. The rates of blocks would not do,
-//! because a gateway sends none, and background blocks yield.
+//! Of two nodes, the one with the lesser ID decides, because both ends use its newest connection.
+//! If it has a choice, it downloads probes from each relay: the uplink is the thin side of a home's
+//! line. The rates of blocks would not do, because a gateway sends none, and background blocks
+//! yield.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -26,7 +27,8 @@ use crate::{
     },
 };
 
-/// Probes double from this size, until one takes [`PROBE_TIME`] beyond TCP's slow start. A relay sends 2 MiB at most.
+/// Probes double from this size, until one takes [`PROBE_TIME`] beyond TCP's slow start. A relay
+/// sends 2 MiB at most.
 const FIRST_PROBE_BYTES: u32 = 64 << 10;
 const PROBE_TIME: Duration = Duration::from_millis(400);
 const SLOW_START_ROUND_TRIPS: u32 = 3;
@@ -143,7 +145,8 @@ impl Membership {
         let took = now.mono.since(sent_at);
         let received = answer.as_ref().map_or(0, |message| message.payload.len());
         let rate = received as u128 * 1_000_000 / took.as_micros().max(1);
-        // The probe has shared the line with relayed blocks. Without them, an idle relay would always look faster.
+        // The probe has shared the line with relayed blocks. Without them, an idle relay would
+        // always look faster.
         let relayed = self.peers.values().filter(|peer| peer.relay == Some(relay));
         let beside = relayed.flat_map(|peer| [peer.rates.incoming, peer.rates.outgoing]).flatten();
         let beside = beside.filter(|rate| rate.at > sent_at).map(|rate| rate.bytes_per_second);
@@ -158,7 +161,8 @@ impl Membership {
         self.probe_next_relay(now, effects);
     }
 
-    /// Call this when blocks pass a connection. If that is relayed, a better path is worth some traffic.
+    /// Call this when blocks pass a connection. If that is relayed, a better path is worth some
+    /// traffic.
     pub(in crate::node) fn seek_better_path(&mut self, now: Instant, link: LinkId) {
         if !self.links.record_relayed_blocks(link, now) || now < self.survey.next_dials_at {
             return;

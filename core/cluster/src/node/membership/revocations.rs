@@ -1,7 +1,9 @@
-//! Tracks whether this node may have missed a revocation: a deleted key or token, or a bucket that was made private.
+//! Tracks whether this node may have missed a revocation: a deleted key or token, or a bucket that
+//! was made private.
 //!
-//! Revocations go to every connected node. One that was off, cut off or unable to write trusts its own rows again once
-//! [`Job::Access`](crate::job::Job::Access) has compared the full-copy tables with a quorum, from beginning to end without another fault.
+//! Revocations go to every connected node. One that was off, cut off or unable to write trusts its
+//! own rows again once [`Job::Access`](crate::job::Job::Access) has compared the full-copy tables
+//! with a quorum, from beginning to end without another fault.
 
 use std::time::Duration;
 
@@ -36,7 +38,8 @@ impl FullCopySync {
         self.state = ComparisonState::Needed;
     }
 
-    /// The comparison waits for the end of that write. Until then, the other nodes may lack its rows too.
+    /// The comparison waits for the end of that write. Until then, the other nodes may lack its
+    /// rows too.
     pub(in crate::node) fn record_failed_commit(&mut self, now: Instant) {
         self.distrust_rows();
         self.not_before = self.not_before.max(now.after(ACK_LIFETIME));
@@ -65,7 +68,8 @@ impl FullCopySync {
     }
 }
 
-/// Returns whether the comparison is due. Needs no timeout of its own, because jobs wake the node every second.
+/// Returns whether the comparison is due. Needs no timeout of its own, because jobs wake the node
+/// every second.
 #[must_use]
 pub(in crate::node) fn watch_access_rows(now: Instant, cluster: &mut ClusterState) -> bool {
     let quorum = cluster.view.ring.full_copy().read_quorum();

@@ -1,4 +1,5 @@
-//! Records the side of each peer in a [fork](crate::placement::lineage::Fork). Only gossip passes between the sides.
+//! Records the side of each peer in a [fork](crate::placement::lineage::Fork). Only gossip passes
+//! between the sides.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -34,7 +35,8 @@ pub(in crate::node) enum PeerSide {
 pub(in crate::node) enum Separation {
     #[default]
     None,
-    /// While the peer was down. A restart forgets this: a node that starts alone may well have been lost.
+    /// While the peer was down. A restart forgets this: a node that starts alone may well have been
+    /// lost.
     Outlasted,
     /// While the peer had a recovery. This is saved.
     Forked,
@@ -65,7 +67,8 @@ impl Membership {
         self.update_admission(id, now);
     }
 
-    /// Records a peer that has not adopted a recovery yet. If that takes too long, it has refused it.
+    /// Records a peer that has not adopted a recovery yet. If that takes too long, it has refused
+    /// it.
     pub(in crate::node) fn record_lagging(&mut self, id: NodeId, lineage: Lineage, now: Now) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         match peer.side {

@@ -1,8 +1,9 @@
-//! The copies that nodes hold, by their own reports. Every statement about copies and availability comes from here,
-//! because a layout only says where copies belong.
+//! The copies that nodes hold, by their own reports. Every statement about copies and availability
+//! comes from here, because a layout only says where copies belong.
 //!
-//! A quorum has each acknowledged row. That is not true of blocks, which follow their rows: a new replica votes in
-//! quorums while it still fetches them. So data is readable only if one of the reached replicas also lacks no block.
+//! A quorum has each acknowledged row. That is not true of blocks, which follow their rows: a new
+//! replica votes in quorums while it still fetches them. So data is readable only if one of the
+//! reached replicas also lacks no block.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +35,8 @@ pub struct Availability {
     pub can_change_buckets: bool,
     /// The least and the greatest number of a partition's replicas that are known to lack nothing.
     pub complete_copies: (usize, usize),
-    /// The least number of a partition's replicas that are complete, or are only being checked. It proves nothing.
+    /// The least number of a partition's replicas that are complete, or are only being checked. It
+    /// proves nothing.
     pub expected_copies: usize,
 }
 
@@ -85,7 +87,8 @@ impl Abilities {
 }
 
 impl NodeStatus {
-    /// Whether it is up, and has counted no missing block among those that this layout version assigns to it.
+    /// Whether it is up, and has counted no missing block among those that this layout version
+    /// assigns to it.
     pub fn has_all_blocks(&self, version: u64) -> bool {
         let counted = self.missing.filter(|missing| missing.version >= version);
         self.up
@@ -94,10 +97,12 @@ impl NodeStatus {
             && counted.is_some_and(|missing| missing.blocks() == 0)
     }
 
-    /// Whether it is known to lack more than recent writes of what this layout version assigns to it.
+    /// Whether it is known to lack more than recent writes of what this layout version assigns to
+    /// it.
     fn is_incomplete(&self, version: u64) -> bool {
         let missing = self.missing.unwrap_or_default();
-        // While clients write, blocks also pass through the queue of a node that has all the others.
+        // While clients write, blocks also pass through the queue of a node that has all the
+        // others.
         let is_filling = missing.queued > 0 && self.filled_version < version;
         self.recovering || self.has_unreadable_disk() || missing.failed > 0 || is_filling
     }
@@ -107,7 +112,8 @@ impl NodeStatus {
         self.notices.may_lack_writes && self.network.is_comparing
     }
 
-    /// Whether it refuses a whole block or a row for lack of space, which is also true with a faulty disk.
+    /// Whether it refuses a whole block or a row for lack of space, which is also true with a
+    /// faulty disk.
     pub fn is_full(&self) -> bool {
         let mut spaces = [self.disk, self.condition.metadata].into_iter().flatten();
         spaces.any(|space| space.is_full())
@@ -149,7 +155,8 @@ impl Reach<'_> {
         }
     }
 
-    /// Whether the blocks of a partition are within reach. `sets` are its replicas in the layouts in force.
+    /// Whether the blocks of a partition are within reach. `sets` are its replicas in the layouts
+    /// in force.
     fn has_blocks(&self, partition: usize, sets: &[(&Layout, Vec<NodeId>)]) -> bool {
         let replicas = || {
             let each = sets.iter().map(|(layout, set)| (layout.version, set));
@@ -158,7 +165,8 @@ impl Reach<'_> {
         if sets.iter().any(|(layout, set)| self.has_counted_all_blocks(layout, set)) {
             return true;
         }
-        // Each may lack other blocks, as they do while clients write. Then all that may have one must be within reach.
+        // Each may lack other blocks, as they do while clients write. Then all that may have one
+        // must be within reach.
         let has_failed = |node: &&NodeStatus| {
             node.has_unreadable_disk() || node.missing.is_some_and(|it| it.failed > 0)
         };
@@ -172,8 +180,9 @@ impl Reach<'_> {
             || holders.all(|id| self.nodes.contains_key(&id))
     }
 
-    /// Whether the counts of the reached replicas prove that no block is missing. A replica that is catching up has not
-    /// counted the writes that it has missed, so it needs a read quorum without known losses.
+    /// Whether the counts of the reached replicas prove that no block is missing. A replica that is
+    /// catching up has not counted the writes that it has missed, so it needs a read quorum without
+    /// known losses.
     fn has_counted_all_blocks(&self, layout: &Layout, set: &[NodeId]) -> bool {
         let reached = || set.iter().filter_map(|id| self.nodes.get(id));
         let filled = || reached().filter(|node| node.has_all_blocks(layout.version));
@@ -312,7 +321,8 @@ impl Status {
         total
     }
 
-    /// The partitions of which some replicas are up, with or without a quorum, but none is known to have all blocks.
+    /// The partitions of which some replicas are up, with or without a quorum, but none is known to
+    /// have all blocks.
     pub fn count_partitions_lacking_blocks(&self) -> usize {
         let reach = self.reach(|_| true);
         let lacks = |partition: &usize| {
@@ -337,7 +347,8 @@ impl Status {
         self.lineage.active().flat_map(|layout| self.lineage.storage(layout)).collect()
     }
 
-    /// About how many bytes of recent writes exist only in a zone. Only one that acknowledges writes by itself has any.
+    /// About how many bytes of recent writes exist only in a zone. Only one that acknowledges
+    /// writes by itself has any.
     pub fn count_bytes_only_in(&self, zone: &str) -> u64 {
         let outside = self.nodes.iter().filter(|node| !self.is_in_zone(node.id, zone));
         let lag = outside.map(|node| self.count_lag_bytes(node)).fold(0, u64::saturating_add);

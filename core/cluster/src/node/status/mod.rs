@@ -47,15 +47,18 @@ pub struct Status {
     pub node: NodeId,
     /// The layouts, the staged changes, and each node's progress.
     pub lineage: Arc<Lineage>,
-    /// The parameters in force. Before the first layout, those that it gets unless others are staged.
+    /// The parameters in force. Before the first layout, those that it gets unless others are
+    /// staged.
     pub parameters: Parameters,
-    /// The number of the save that brings this state to this node's disk, after which others get it.
+    /// The number of the save that brings this state to this node's disk, after which others get
+    /// it.
     pub pending_save: u64,
     /// The number of the last save on disk.
     pub last_save: u64,
     /// All known nodes, including this one, in order of id.
     pub nodes: Vec<NodeStatus>,
-    /// Nodes that have left for good and are not connected, while they are remembered. They are not among `nodes`.
+    /// Nodes that have left for good and are not connected, while they are remembered. They are not
+    /// among `nodes`.
     pub gone_nodes: Vec<NodeStatus>,
     /// The number of nodes that the open invitations of the queried node still admit.
     pub invited_nodes: usize,
@@ -79,7 +82,8 @@ pub struct Status {
     pub consistency: Consistency,
     /// They are in a row, so the Admin API adds them.
     pub accepted_differences: Differences,
-    /// Likewise: the accepted [extent](Problem::acceptable) of problems, by their [names](Problem::name).
+    /// Likewise: the accepted [extent](Problem::acceptable) of problems, by their
+    /// [names](Problem::name).
     pub accepted_problems: BTreeMap<String, String>,
     /// Likewise: the problems of quotas.
     pub quota_problems: Vec<Problem>,
@@ -130,7 +134,8 @@ impl Status {
         }
     }
 
-    /// Whether a connected node lacks the key with which another one encrypts objects, or one that stored objects need.
+    /// Whether a connected node lacks the key with which another one encrypts objects, or one that
+    /// stored objects need.
     pub fn lacks_key(&self, node: &NodeStatus) -> bool {
         let connected = |node: &&NodeStatus| node.up && node.version.is_some();
         let current = self.nodes.iter().filter(connected);
@@ -146,7 +151,8 @@ impl Status {
         self.keys_in_use().filter(|key| is_known && !node.encryption_keys.contains(key)).collect()
     }
 
-    /// The encryption keys of a node that no node of the newest layout has, and that objects may need.
+    /// The encryption keys of a node that no node of the newest layout has, and that objects may
+    /// need.
     pub fn list_unshared_keys(&self, node: &NodeStatus) -> BTreeSet<u64> {
         let members = || self.nodes.iter().filter(|node| self.lineage.role(node.id).is_some());
         let is_needed = |key: u64| {
@@ -165,8 +171,9 @@ impl Status {
         nodes.flat_map(|node| node.notices.keys_in_use.iter().copied())
     }
 
-    /// The blocks still to be copied before each storage node of the newest layout has all of its own. Until that is
-    /// [complete](CopyProgress::is_complete), the nodes that held these blocks before may have the only copies.
+    /// The blocks still to be copied before each storage node of the newest layout has all of its
+    /// own. Until that is [complete](CopyProgress::is_complete), the nodes that held these blocks
+    /// before may have the only copies.
     pub fn copy_progress(&self) -> CopyProgress {
         let mut copying = CopyProgress::default();
         let Some(layout) = self.lineage.current() else { return copying };
@@ -187,7 +194,8 @@ impl Status {
         copying
     }
 
-    /// About how many bytes a node lacks: by its own count, or by the writes that have not reached it if that is more.
+    /// About how many bytes a node lacks: by its own count, or by the writes that have not reached
+    /// it if that is more.
     pub fn count_lag_bytes(&self, node: &NodeStatus) -> u64 {
         let lines = self.nodes.iter().flat_map(|writer| &writer.network.lines);
         let missed = lines.filter(|line| line.peer == node.id).map(|line| line.missed_bytes);
@@ -201,8 +209,8 @@ impl Status {
         if stores { missed.max(node.missing.map_or(0, |missing| missing.bytes)) } else { 0 }
     }
 
-    /// Nodes that held data under an earlier layout, but hold none under the newest. Those that are gone for good are
-    /// excluded, unless they are connected again. So are banned ones.
+    /// Nodes that held data under an earlier layout, but hold none under the newest. Those that are
+    /// gone for good are excluded, unless they are connected again. So are banned ones.
     pub fn former_holders(&self) -> BTreeSet<NodeId> {
         let Some(current) = self.lineage.current() else { return BTreeSet::new() };
         let before = self.lineage.active().chain(self.lineage.retired());
@@ -234,13 +242,14 @@ impl Status {
         left.fold(self.lineage.last_loss_version(), u64::max)
     }
 
-    /// Whether the others can do without a former holder or a removed gateway, also as their relay. `None` for any other
-    /// node.
+    /// Whether the others can do without a former holder or a removed gateway, also as their relay.
+    /// `None` for any other node.
     pub fn may_be_switched_off(&self, node: &NodeStatus) -> Option<bool> {
         Some(self.has_finished_leaving(node)? && self.can_release(node.id))
     }
 
-    /// Whether a former holder or a removed gateway has nothing left to do in a layout. `None` for any other node.
+    /// Whether a former holder or a removed gateway has nothing left to do in a layout. `None` for
+    /// any other node.
     pub fn has_finished_leaving(&self, node: &NodeStatus) -> Option<bool> {
         let lineage = &self.lineage;
         if lineage.role(node.id).is_some_and(|role| role.capacity.is_some()) {
@@ -253,16 +262,16 @@ impl Status {
         (role.capacity.is_none() && version < lineage.version()).then(|| version < lineage.oldest())
     }
 
-    /// Whether a node that was lost has handed over its rows, and keeps them because objects have fewer copies than
-    /// before.
+    /// Whether a node that was lost has handed over its rows, and keeps them because objects have
+    /// fewer copies than before.
     pub fn keeps_spare_copies(&self, node: &NodeStatus) -> bool {
         node.up
             && node.handed_over >= self.lineage.lost_since(node.id)
             && self.lineage.lacks_copies_without(node.id)
     }
 
-    /// Whether a node is connected, but refused because it is on another side of a fork, runs twice,
-    /// or runs too old a release.
+    /// Whether a node is connected, but refused because it is on another side of a fork, runs
+    /// twice, or runs too old a release.
     pub fn is_kept_apart(&self, node: &NodeStatus) -> bool {
         let mut others = self.fork.iter().flat_map(|fork| fork.sides.iter().skip(1));
         !node.up
@@ -272,8 +281,8 @@ impl Status {
                 || others.any(|it| it.nodes.contains(&node.id)))
     }
 
-    /// Whether the present holders have everything that a [former one](Self::former_holders) had. One that was cut off
-    /// may have the only copies, which it hands over first.
+    /// Whether the present holders have everything that a [former one](Self::former_holders) had.
+    /// One that was cut off may have the only copies, which it hands over first.
     pub fn is_drained(&self, node: &NodeStatus) -> bool {
         self.lineage.waiting_for().is_empty()
             && self.copy_progress().is_complete()
@@ -319,7 +328,8 @@ pub struct CopyProgress {
     pub failed: u64,
     /// An estimate of the bytes still to be copied.
     pub bytes: u64,
-    /// Nodes that are down or recovering, or have not counted their blocks under the newest layout yet.
+    /// Nodes that are down or recovering, or have not counted their blocks under the newest layout
+    /// yet.
     pub unknown: Vec<NodeId>,
 }
 
@@ -335,8 +345,8 @@ pub struct NodeStatus {
     pub id: NodeId,
     /// Whether the queried node is connected to it, or is this node itself.
     pub up: bool,
-    /// Its last known `HOST:PORT`. For the queried node, the address set by the operator, or else the one at which it
-    /// listens.
+    /// Its last known `HOST:PORT`. For the queried node, the address set by the operator, or else
+    /// the one at which it listens.
     pub address: Option<String>,
     pub hostname: Option<String>,
     /// Its release.
@@ -442,7 +452,8 @@ pub struct Machine {
     pub address: Option<String>,
 }
 
-/// A node in a message: its host name if that is known, and the beginning of its ID, which commands accept.
+/// A node in a message: its host name if that is known, and the beginning of its ID, which commands
+/// accept.
 pub(super) fn format_node_name(id: NodeId, hostname: Option<&str>) -> String {
     let id = id.to_string();
     match hostname.filter(|hostname| !hostname.is_empty()) {
@@ -458,7 +469,8 @@ pub struct ContactStatus {
     pub contact: Contact,
     /// The connected node that answered there, or was expected there.
     pub peer: Option<NodeId>,
-    /// The reason for which no node is connected, if an attempt has failed since the last request to look there.
+    /// The reason for which no node is connected, if an attempt has failed since the last request
+    /// to look there.
     pub error: Option<String>,
 }
 

@@ -46,13 +46,15 @@ impl NodeStatus {
         match lines.last() {
             None => Path::Unknown,
             Some(_) if lines.len() < LINES_MAX => Path::Cut,
-            // The list was cut off. Relayed lines come first, so the last one is at least as bad as the omitted ones.
+            // The list was cut off. Relayed lines come first, so the last one is at least as bad as
+            // the omitted ones.
             Some(last) => Path::of_line(last),
         }
     }
 }
 
-/// The two ends may disagree while their gossip is under way. A relay that either of them reports then counts.
+/// The two ends may disagree while their gossip is under way. A relay that either of them reports
+/// then counts.
 pub(super) fn find_path(one: &NodeStatus, other: &NodeStatus) -> Path {
     let listed = [one.find_line(other.id), other.find_line(one.id)].into_iter().flatten();
     if let Some(line) = listed.max_by_key(|line| line.relay.is_some()) {
@@ -66,7 +68,8 @@ pub(super) fn find_path(one: &NodeStatus, other: &NodeStatus) -> Path {
     }
 }
 
-/// Whether two of the `running` nodes are connected, or would be once they have found another relay among them.
+/// Whether two of the `running` nodes are connected, or would be once they have found another relay
+/// among them.
 pub(super) fn are_connected(one: &NodeStatus, other: &NodeStatus, running: &[&NodeStatus]) -> bool {
     if one.id == other.id {
         return true;
@@ -138,7 +141,8 @@ impl Status {
         others.all(|other| find_path(node, other) != Path::Cut)
     }
 
-    /// The relay whose absence explains why the queried node does not reach another one. That node may well be running.
+    /// The relay whose absence explains why the queried node does not reach another one. That node
+    /// may well be running.
     pub fn find_lost_relay(&self, id: NodeId) -> Option<NodeId> {
         let node = self.find_node(id).filter(|node| !node.up && node.refusal.is_none())?;
         if node.version.is_none() {
@@ -156,8 +160,8 @@ impl Status {
         if self.is_up(relay) || is_relayed_itself { None } else { Some(relay) }
     }
 
-    /// For a node of which the queried one has heard nothing since its own start. If no other zone answers at all, and a
-    /// gateway is down, then that gateway may have been the only way there.
+    /// For a node of which the queried one has heard nothing since its own start. If no other zone
+    /// answers at all, and a gateway is down, then that gateway may have been the only way there.
     fn guess_lost_gateway(&self, id: NodeId) -> Option<NodeId> {
         let find_zone = |node| self.lineage.role(node).map(|role| &role.zone);
         let is_distant = |node: NodeId| find_zone(node) != find_zone(self.node);

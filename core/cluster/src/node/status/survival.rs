@@ -1,7 +1,8 @@
 //! Decides what works, and which failures the cluster survives.
 //!
-//! [`Status::assess_without`] is the one computation: it takes nodes away, with the connections that only they relay, and
-//! [assesses](super::copies) the copies at each remaining node. Its callers differ only in the state that they pass:
+//! [`Status::assess_without`] is the one computation: it takes nodes away, with the connections
+//! that only they relay, and [assesses](super::copies) the copies at each remaining node. Its
+//! callers differ only in the state that they pass:
 //!
 //! | caller | state |
 //! |---|---|
@@ -68,7 +69,8 @@ impl Availability {
         }
     }
 
-    /// Compares quorums and room. Blocks do not count, because some are always under way while clients write.
+    /// Compares quorums and room. Blocks do not count, because some are always under way while
+    /// clients write.
     fn find_decline(self, before: Self) -> Option<Outage> {
         if self.with_read_quorum < before.with_read_quorum {
             Some(Outage::Reads)
@@ -229,7 +231,8 @@ impl Status {
         Survival { cut_off_nodes, needed_for_objects, needed_for_buckets }
     }
 
-    /// The nodes and zones without which requests would fail, only because the others would lose each other.
+    /// The nodes and zones without which requests would fail, only because the others would lose
+    /// each other.
     pub fn find_needed_relays(&self) -> WeakPoints {
         if !self.has_indirect_paths() {
             return WeakPoints::default();
@@ -260,8 +263,9 @@ impl Status {
         self.assess_without(off).find_decline(&self.assess_without(&[])).is_none()
     }
 
-    /// Whether the operator may be told to switch off a node that stores nothing. The operator may also switch off all nodes
-    /// that the status releases, so none of those counts as a substitute relay.
+    /// Whether the operator may be told to switch off a node that stores nothing. The operator may
+    /// also switch off all nodes that the status releases, so none of those counts as a substitute
+    /// relay.
     pub fn can_release(&self, node: NodeId) -> bool {
         let mut off = self.list_released_nodes();
         if off.contains(&node) {
@@ -285,15 +289,16 @@ impl Status {
         released
     }
 
-    /// The running nodes that have finished leaving, but are not released, because others need them.
+    /// The running nodes that have finished leaving, but are not released, because others need
+    /// them.
     pub(crate) fn list_leaving_relays(&self) -> Vec<NodeId> {
         let running = self.nodes.iter().filter(|node| node.up);
         let finished = running.filter(|node| self.has_finished_leaving(node) == Some(true));
         finished.map(|node| node.id).filter(|node| !self.can_release(*node)).collect()
     }
 
-    /// The order in which nodes are released. All nodes agree on it. A node that was removed earlier keeps its release,
-    /// and a node that never had a role comes last.
+    /// The order in which nodes are released. All nodes agree on it. A node that was removed
+    /// earlier keeps its release, and a node that never had a role comes last.
     fn sort_by_departure(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
         let find_last_version =
             |node| self.lineage.find_last_role(node).map_or(u64::MAX, |(version, _)| version);
@@ -331,7 +336,8 @@ impl Status {
         remaining().any(|node| is_cut_from_member(node) && (is_member(node) || is_leaving(node)))
     }
 
-    /// A node that is down, and without which the data of the queried node would lack a read quorum while that recovers.
+    /// A node that is down, and without which the data of the queried node would lack a read quorum
+    /// while that recovers.
     pub fn find_node_awaited_by_recovery(&self) -> Option<NodeId> {
         let mut down = self.list_storage_nodes();
         down.retain(|node| !self.is_up(*node));
@@ -351,8 +357,9 @@ impl Status {
         down.into_iter().max_by_key(|node| count_readable(&[*node]))
     }
 
-    /// Corrects the plan of a draft by what the layout alone does not show: nodes that are down, full disks and relays.
-    /// Returns a sentence if the change would stop requests that work now. The plan has that sentence, too.
+    /// Corrects the plan of a draft by what the layout alone does not show: nodes that are down,
+    /// full disks and relays. Returns a sentence if the change would stop requests that work now.
+    /// The plan has that sentence, too.
     pub fn review_draft(&self, draft: &mut Draft) -> Option<String> {
         let interruption = self.find_interruption(draft);
         draft.plan.cautions.extend(interruption.clone());
@@ -401,8 +408,8 @@ impl Status {
         Some(format!("With this change, {outage} until {end}."))
     }
 
-    /// The state once only `layout` is in force, and all its nodes are up and sound. The other nodes are off, unless they
-    /// are needed as relays.
+    /// The state once only `layout` is in force, and all its nodes are up and sound. The other
+    /// nodes are off, unless they are needed as relays.
     fn assume_finished(&self, layout: &Layout) -> Status {
         let lineage = Arc::new(Lineage::new(ClusterId::default(), layout.clone()));
         let mut after = Status { lineage, nodes: Vec::new(), ..self.clone() };

@@ -89,7 +89,8 @@ fn a_node_that_restarts_or_moves_is_no_duplicate() {
     net.lose_power(2);
     net.start(2);
     run_without_duplicates(&mut net);
-    // A backup with fewer starts replaces it at another address, while its connections still look alive.
+    // A backup with fewer starts replaces it at another address, while its connections still look
+    // alive.
     net.machines[3].saved = net.machines[2].saved.clone();
     net.machines[3].id = host_id(2);
     net.lose_power(2);

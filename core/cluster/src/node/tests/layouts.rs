@@ -43,7 +43,8 @@ pub(super) fn request_head() -> RequestHead {
     }
 }
 
-/// The first of `count` machines has a cluster of its own, as quickstart makes it; the others are fresh.
+/// The first of `count` machines has a cluster of its own, as quickstart makes it; the others are
+/// fresh.
 pub(super) fn start_quickstart_mesh(count: usize) -> Net {
     let mut net = Net::new(count);
     let layout = layouts::encode_first_layout(host_id(0), role_in_zone(0), ClusterId([7; 16]));
@@ -192,7 +193,8 @@ fn sync_counts_only_for_a_layout_that_all_nodes_acknowledged() {
         (0..3).all(|host| version_of(net, host) == version)
     });
     net.run_for(SECOND * 5);
-    // One node has not acknowledged the new layout, because its task may write by the old one. A sync ends meanwhile.
+    // One node has not acknowledged the new layout, because its task may write by the old one. A
+    // sync ends meanwhile.
     let acknowledged = net.node(0).cluster.layouts.acknowledged_version();
     assert!(acknowledged < version);
     net.with_node(0, |node, now| {
@@ -302,7 +304,8 @@ fn download_with_a_renewed_view_does_not_delay_a_layout_change() {
     run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 4));
 }
 
-/// Readers rely on a node's claimed sync, even after the node has lost its disks and forgotten the claim.
+/// Readers rely on a node's claimed sync, even after the node has lost its disks and forgotten the
+/// claim.
 #[test]
 fn wiped_node_vouches_for_a_layout_only_after_its_sync() {
     let mut net = start_quickstart_mesh(3);
@@ -382,7 +385,8 @@ fn last_of_three_nodes_recovers_without_the_lost_ones() {
         net.with_node(0, |node, now| node.admit(Api::S3, now, request_head()).name()),
         "request"
     );
-    // The others come back after all, one by one. They learn that they have no role any more, and serve nobody.
+    // The others come back after all, one by one. They learn that they have no role any more, and
+    // serve nobody.
     for host in [1, 2] {
         net.start(host);
         net.run_until(SECOND * 90, |net| use_only_version(net, &[0, host], 4));
@@ -537,8 +541,8 @@ fn layout_change_on_twenty_nodes_bounds_traffic_and_time() {
     let version = apply_layout(&mut net, 0, &hosts[1..], 3);
     let took = net.run_until(SECOND * 60, |net| use_only_version(net, &hosts[1..], version));
     let bytes = net.sent.1 - before;
-    // Each step of each node goes to all others, and a new layout goes once. With the layouts beside each step it would
-    // be 20 MB.
+    // Each step of each node goes to all others, and a new layout goes once. With the layouts
+    // beside each step it would be 20 MB.
     assert!(bytes < 10_000_000, "{bytes} bytes");
     assert!(took < SECOND * 4, "two of which are for fetching the data: {took:?}");
 }

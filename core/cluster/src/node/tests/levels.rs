@@ -252,7 +252,8 @@ fn removed_down_node_blocks_the_level_upgrade_until_forgotten() {
 fn older_releases_are_disconnected_before_the_level_rises() {
     let mut net = start_old_cluster(4);
     install_release(&mut net, &[0, 1], NEW_LEVEL);
-    // This node cannot save that the new level is required, so it stays connected to the node without a role.
+    // This node cannot save that the new level is required, so it stays connected to the node
+    // without a role.
     net.machines[1].disk_fails = true;
     install_release(&mut net, &[2], NEW_LEVEL);
     let links = |net: &Net| [0, 1, 2].map(|host| net.node(host).link_to(host_id(3)).is_some());

@@ -340,7 +340,8 @@ fn reconnects_back_off_if_connections_drop_at_once() {
     net.machines[0].hangs_up = true;
     (0..2).for_each(|host| net.start(host));
     net.run_for(SECOND * 60);
-    // Three dial loops: host 1 has a bootstrap address and a peer address, host 0 only a peer address.
+    // Three dial loops: host 1 has a bootstrap address and a peer address, host 0 only a peer
+    // address.
     assert!(net.dials <= 3 * 120, "{} dials in a minute", net.dials);
     net.machines[0].hangs_up = false;
     net.run_until(SECOND * 40, |net| net.is_mesh(&[0, 1]));

@@ -10,7 +10,8 @@ use crate::node::control;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Lets the sync that host 0 has begun last reach its quorums. Returns whether the host may still lack writes.
+/// Lets the sync that host 0 has begun last reach its quorums. Returns whether the host may still
+/// lack writes.
 fn report_quorum_sync(net: &mut Net) -> bool {
     net.with_node(0, |node, now| node.control(now, control::ReportQuorumSync));
     may_lack_writes(net)

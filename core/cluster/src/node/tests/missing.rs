@@ -132,7 +132,8 @@ fn missed_bytes_do_not_add_up_while_a_peer_fetches_and_keeps_comparing() {
     }
 }
 
-/// The gossiped flag, whether the node counts as a complete copy, and whether a problem explains that.
+/// The gossiped flag, whether the node counts as a complete copy, and whether a problem explains
+/// that.
 fn describe_claims(node: &mut Node) -> (bool, bool, bool) {
     let own = node.status(Now::default()).nodes.remove(0);
     let is_explained = own.problems.iter().any(|it| it.is(code::UNCHECKED_BLOCKS));

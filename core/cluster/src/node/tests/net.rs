@@ -89,7 +89,8 @@ pub(super) struct TestMachine {
 }
 
 impl TestMachine {
-    /// Decodes the layout file only after a change, because invariants are checked every few milliseconds.
+    /// Decodes the layout file only after a change, because invariants are checked every few
+    /// milliseconds.
     pub(super) fn read_saved_layout(&self) -> Lineage {
         let Some(bytes) = &self.saved.layout else { return Lineage::default() };
         let mut decoded = self.decoded_layout.borrow_mut();
@@ -132,7 +133,8 @@ pub(super) fn host_id(number: usize) -> NodeId {
     NodeId(mews_base::id::Hash::of(&number.to_le_bytes()).0)
 }
 
-/// Answers the only read of a job, which then succeeds. A job whose task is dropped instead has failed.
+/// Answers the only read of a job, which then succeeds. A job whose task is dropped instead has
+/// failed.
 fn complete_idle_job(mut task: Task, now: Now) {
     task.start(now);
     let (id, _) = task.poll_effect().expect("the job reads");
@@ -400,7 +402,8 @@ impl Net {
         let wanted = machine.node.as_ref().and_then(|node| node.cluster.layouts.version_to_sync());
         if wanted.is_some() && machine.syncing != wanted && !machine.sync_hangs {
             machine.syncing = wanted;
-            // Like the sync job: syncs the newest layout, and notes the version acknowledged at its start.
+            // Like the sync job: syncs the newest layout, and notes the version acknowledged at its
+            // start.
             let node = self.node(host);
             let version = node.view().ring.version();
             let acknowledged = node.cluster.layouts.acknowledged_version();

@@ -79,7 +79,8 @@ fn lose_disk_and_recover(net: &mut Net, host: usize) {
     net.run_until(SECOND * 20, |net| !net.node(host).view().recovering);
 }
 
-/// The node has never claimed a sync: the first layout had no data to fetch, so reads used the node at once.
+/// The node has never claimed a sync: the first layout had no data to fetch, so reads used the node
+/// at once.
 #[test]
 fn disk_loss_before_the_first_sync_starts_recovery() {
     let mut net = Net::running(3);

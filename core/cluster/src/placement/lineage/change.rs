@@ -1,4 +1,5 @@
-//! Versions that follow from a fact about machines, such as a loss or a join, instead of from staged changes.
+//! Versions that follow from a fact about machines, such as a loss or a join, instead of from
+//! staged changes.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,8 @@ pub struct Change {
 }
 
 impl Lineage {
-    /// The copies that the operator has chosen; 0 before the first layout. A loss lowers only those of the layout.
+    /// The copies that the operator has chosen; 0 before the first layout. A loss lowers only those
+    /// of the layout.
     pub fn wanted_copies(&self) -> u16 {
         self.current().map_or(0, |layout| layout.parameters.to_wanted().replication)
     }
@@ -53,8 +55,8 @@ impl Lineage {
         }
     }
 
-    /// Whether the `lost` nodes may have acknowledged writes that no reachable node has seen. `away` are all unreachable
-    /// nodes.
+    /// Whether the `lost` nodes may have acknowledged writes that no reachable node has seen.
+    /// `away` are all unreachable nodes.
     pub fn may_lose_writes_without(&self, lost: &[NodeId], away: &[NodeId]) -> bool {
         let has_lost_node = |set: &[NodeId]| set.iter().any(|node| lost.contains(node));
         self.may_have_written_apart(&[lost, away].concat(), has_lost_node)
@@ -80,14 +82,16 @@ impl Lineage {
         u16::try_from(count).unwrap_or(u16::MAX)
     }
 
-    /// Computes the version of `mews layout recover`. It is forced, and discards all staged changes.
+    /// Computes the version of `mews layout recover`. It is forced, and discards all staged
+    /// changes.
     pub fn draft_without(&self, lost: Vec<NodeId>) -> Result<Draft, ApplyError> {
         let draft = self.draft_change(&Change { lost, ..Change::default() })?;
         let is_forced = !draft.lost.is_empty();
         Ok(Draft { staged: Some(self.staged.clone()), is_forced, ..draft })
     }
 
-    /// Computes the next version, as close to the wanted parameters as its nodes allow. It is not forced.
+    /// Computes the next version, as close to the wanted parameters as its nodes allow. It is not
+    /// forced.
     pub fn draft_change(&self, change: &Change) -> Result<Draft, ApplyError> {
         let base = self.current().cloned().ok_or(ApplyError::NothingStaged)?;
         let roles = self.list_roles_after(change);
@@ -108,8 +112,9 @@ impl Lineage {
         Ok(Draft { base: Some(base), staged: None, lost, is_forced: false, layout, plan })
     }
 
-    /// The layout before the newest one, if that has lost one node, and the change only adds one in its zone. From there, the
-    /// new node gets the same partitions, and the others need no more than they had.
+    /// The layout before the newest one, if that has lost one node, and the change only adds one in
+    /// its zone. From there, the new node gets the same partitions, and the others need no more
+    /// than they had.
     fn find_layout_before_loss(&self, change: &Change) -> Option<&Layout> {
         let before = self.layout(self.version().checked_sub(1)?)?;
         let lost = self.lost_nodes.iter().filter(|(_, since)| **since == self.version());

@@ -1,9 +1,10 @@
 //! Forks: lineages that must not be merged, because one has a recovery that the other lacks.
 //!
-//! A recovery calls nodes lost. If they were only cut off, there are two clusters now. [`Lineage::compare`] detects that
-//! before a merge. [`Fork::resolve`] makes the lineage that ends it: that of one side, with a further recovery that calls
-//! the other side lost. This recovery is *confirmed*: the operator acknowledges it for the lost nodes, as for skipped
-//! ones. So a decision needs no field of its own, and a cluster of any level can store it.
+//! A recovery calls nodes lost. If they were only cut off, there are two clusters now.
+//! [`Lineage::compare`] detects that before a merge. [`Fork::resolve`] makes the lineage that ends
+//! it: that of one side, with a further recovery that calls the other side lost. This recovery is
+//! *confirmed*: the operator acknowledges it for the lost nodes, as for skipped ones. So a decision
+//! needs no field of its own, and a cluster of any level can store it.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -111,8 +112,9 @@ impl Lineage {
         self.active().map(copies).min() < before
     }
 
-    /// Whether these nodes can acknowledge writes without the others. A single node does not count, not even with one
-    /// copy of each object. Lost nodes take no part in quorums, although their layout may still be in force.
+    /// Whether these nodes can acknowledge writes without the others. A single node does not count,
+    /// not even with one copy of each object. Lost nodes take no part in quorums, although their
+    /// layout may still be in force.
     pub fn has_quorum_among(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let stores =
             |node: &NodeId| self.active().any(|layout| self.storage(layout).any(|it| it == *node));
@@ -120,7 +122,8 @@ impl Lineage {
         storage.len() > 1 && self.is_write_quorum(&storage)
     }
 
-    /// The nodes that recoveries call lost of which `other` does not know, each with the version of the recovery.
+    /// The nodes that recoveries call lost of which `other` does not know, each with the version of
+    /// the recovery.
     pub fn list_losses_unknown_to<'a>(
         &'a self,
         other: &'a Self,
@@ -157,7 +160,8 @@ impl Lineage {
         let is_confirmed = |(node, since): &(NodeId, u64)| {
             *since > self.version() && theirs.trackers.get(Step::Ack, *node) >= *since
         };
-        // A lost node that has got a role again has also acknowledged the recovery, but only for itself.
+        // A lost node that has got a role again has also acknowledged the recovery, but only for
+        // itself.
         let is_chosen = match losses.iter().find(|(node, _)| *node == me) {
             Some(own) => is_confirmed(own),
             None => losses.iter().any(is_confirmed),
@@ -173,7 +177,8 @@ impl Lineage {
         }
     }
 
-    /// Adds a confirmed recovery without these nodes as `version`. The versions before it repeat the newest layout.
+    /// Adds a confirmed recovery without these nodes as `version`. The versions before it repeat
+    /// the newest layout.
     fn confirm_loss(&mut self, lost: &BTreeSet<NodeId>, version: u64) -> Result<(), ApplyError> {
         let base = self.current().cloned().ok_or(ApplyError::NothingStaged)?;
         let layout = if lost.iter().any(|node| base.roles.contains_key(node)) {
@@ -217,8 +222,8 @@ impl Fork {
         self.sides.iter().any(|side| side.nodes.contains(&node))
     }
 
-    /// The lost nodes, if the sides differ only in the recoveries of one side, and none of those nodes is connected. The
-    /// other sides then follow by themselves. Empty otherwise.
+    /// The lost nodes, if the sides differ only in the recoveries of one side, and none of those
+    /// nodes is connected. The other sides then follow by themselves. Empty otherwise.
     pub fn list_undisputed_losses(&self) -> Vec<NodeId> {
         let is_ahead =
             |side: &&Side| self.sides.iter().all(|it| !it.lineage.has_diverged_from(&side.lineage));
@@ -245,7 +250,8 @@ impl Fork {
         if !self.is_connected(node) {
             return None;
         }
-        // If both sides have yielded at the same moment, each has the lineage in which the other one has roles.
+        // If both sides have yielded at the same moment, each has the lineage in which the other
+        // one has roles.
         let with_role = self.sides.iter().filter(|side| side.lineage.role(node).is_some());
         with_role.min_by_key(|side| !side.nodes.contains(&node))
     }
@@ -264,7 +270,8 @@ impl Fork {
                 !staying.contains(node) || (members.contains(node) && is_on_side(node))
             }));
         }
-        // Gateways have no objects to hand over, so they keep their roles. But a recovery needs a lost node.
+        // Gateways have no objects to hand over, so they keep their roles. But a recovery needs a
+        // lost node.
         let is_gateway =
             |node: &NodeId| chosen.lineage.role(*node).is_some_and(|it| it.capacity.is_none());
         if !yielding.iter().all(is_gateway) {
@@ -273,14 +280,16 @@ impl Fork {
         yielding
     }
 
-    /// Whether a storage node is left if the side of `node` continues. Unlike [`Self::resolve`], it computes no layout.
+    /// Whether a storage node is left if the side of `node` continues. Unlike [`Self::resolve`], it
+    /// computes no layout.
     pub fn keeps_storage(&self, node: NodeId) -> bool {
         let Some(chosen) = self.find_chosen_side(node) else { return false };
         let lost = self.list_yielding(chosen).into_iter().collect();
         chosen.lineage.count_storage_after(&Change { lost, ..Change::default() }) > 0
     }
 
-    /// Computes the lineage with which the side of `node` continues. Takes seconds with many nodes and partitions.
+    /// Computes the lineage with which the side of `node` continues. Takes seconds with many nodes
+    /// and partitions.
     pub fn resolve(&self, node: NodeId) -> Result<Resolution, ForkError> {
         let chosen = self.find_chosen_side(node).ok_or(ForkError::NoSide(node))?;
         let yielding = self.list_yielding(chosen);
@@ -301,5 +310,6 @@ impl Fork {
     }
 }
 
-/// The maximum number of versions that only close the gap to the other side. A lineage must fit into a message.
+/// The maximum number of versions that only close the gap to the other side. A lineage must fit
+/// into a message.
 const REPEATED_LAYOUTS_MAX: u64 = 20;

@@ -1,12 +1,14 @@
-//! The layouts that still matter, the staged changes, and each node's progress: the state that nodes gossip.
+//! The layouts that still matter, the staged changes, and each node's progress: the state that
+//! nodes gossip.
 //!
-//! It is a CRDT: [`Lineage::merge`] is commutative, associative and idempotent. Local consequences, such as retiring a
-//! version, are a separate step, [`Lineage::retire_versions`], so that merging stays a pure merge.
+//! It is a CRDT: [`Lineage::merge`] is commutative, associative and idempotent. Local consequences,
+//! such as retiring a version, are a separate step, [`Lineage::retire_versions`], so that merging
+//! stays a pure merge.
 //!
-//! A new version passes through three [steps](Step). Once every node has *acknowledged* it, all writes reach its
-//! replica sets. Then its storage nodes *sync*. Once all of them have, reads use it, and when every node *reads* by it,
-//! older versions retire. Garage has similar layout trackers; here, a version is readable when all its storage nodes
-//! are synced.
+//! A new version passes through three [steps](Step). Once every node has *acknowledged* it, all
+//! writes reach its replica sets. Then its storage nodes *sync*. Once all of them have, reads use
+//! it, and when every node *reads* by it, older versions retire. Garage has similar layout
+//! trackers; here, a version is readable when all its storage nodes are synced.
 
 mod change;
 mod fork;
@@ -34,11 +36,12 @@ use mews_base::{
     level::Level,
 };
 
-/// The number of retired layouts to keep. Blocks may still be on their nodes. For rows, see [`Lineage::stale_holders`].
+/// The number of retired layouts to keep. Blocks may still be on their nodes. For rows, see
+/// [`Lineage::stale_holders`].
 pub const RETIRED_MAX: usize = 5;
 
-/// The maximum number of layouts in force. Each one adds a replica set to every write, so a stuck transition must be
-/// resolved before new ones begin.
+/// The maximum number of layouts in force. Each one adds a replica set to every write, so a stuck
+/// transition must be resolved before new ones begin.
 pub const ACTIVE_MAX: usize = 5;
 
 /// See the [module](self).
@@ -58,7 +61,8 @@ pub struct Lineage {
     trackers: Trackers,
     /// See [`Lineage::forced_version`].
     forced_version: u64,
-    /// Permanently lost nodes, each with the first version that does not need it; see [`Lineage::is_lost`].
+    /// Permanently lost nodes, each with the first version that does not need it; see
+    /// [`Lineage::is_lost`].
     lost_nodes: BTreeMap<NodeId, u64>,
     /// The newest version that has lost nodes without being forced. It outlasts their entries.
     loss_version: u64,
@@ -81,8 +85,9 @@ pub struct MergeChanges {
     pub staged: bool,
     /// The level or the required level has risen.
     pub levels: bool,
-    /// The lowest version for which the two sides had different layouts. The same layout wins on every node, and all
-    /// claims about the other one are void. The operator should check the layout and apply a new version.
+    /// The lowest version for which the two sides had different layouts. The same layout wins on
+    /// every node, and all claims about the other one are void. The operator should check the
+    /// layout and apply a new version.
     pub conflict: Option<u64>,
 }
 
@@ -169,14 +174,16 @@ impl Lineage {
         &self.trackers
     }
 
-    /// Whether the other lineage has the same layouts. Cheaper than comparing their [hashes](Self::layouts_hash).
+    /// Whether the other lineage has the same layouts. Cheaper than comparing their
+    /// [hashes](Self::layouts_hash).
     pub fn has_layouts_of(&self, other: &Self) -> bool {
         self.layouts == other.layouts
     }
 
-    /// Whether `node` no longer counts as a replica in layout `version`, because the cluster continues without it. The
-    /// other replicas make up the quorums: see [`Consistency::quorums`](crate::view::Consistency::quorums). As long as
-    /// they are a read quorum of all replicas, their quorums overlap those of all replicas. So nodes may learn of a
+    /// Whether `node` no longer counts as a replica in layout `version`, because the cluster
+    /// continues without it. The other replicas make up the quorums: see
+    /// [`Consistency::quorums`](crate::view::Consistency::quorums). As long as they are a read
+    /// quorum of all replicas, their quorums overlap those of all replicas. So nodes may learn of a
     /// loss at different times.
     pub fn is_lost(&self, node: NodeId, version: u64) -> bool {
         self.lost_nodes.get(&node).is_some_and(|since| version < *since)
@@ -194,10 +201,10 @@ impl Lineage {
         nodes
     }
 
-    /// The newest version that went ahead without a write quorum of some partition; 0 if there was none. The missing
-    /// nodes may have been partitioned but alive, and may have acknowledged writes that no node of a later layout has
-    /// seen. Fewer nodes cannot do that alone. After a conflict in which a side has continued alone, it is the version
-    /// after that side's last one.
+    /// The newest version that went ahead without a write quorum of some partition; 0 if there was
+    /// none. The missing nodes may have been partitioned but alive, and may have acknowledged
+    /// writes that no node of a later layout has seen. Fewer nodes cannot do that alone. After a
+    /// conflict in which a side has continued alone, it is the version after that side's last one.
     pub fn forced_version(&self) -> u64 {
         self.forced_version
     }
@@ -220,7 +227,8 @@ impl Lineage {
         self.version() > 0 && self.level < Level::OLDEST_PEER
     }
 
-    /// The level below which nodes are refused as peers. It rises before the [level](Self::level) does.
+    /// The level below which nodes are refused as peers. It rises before the [level](Self::level)
+    /// does.
     pub fn required_level(&self) -> Level {
         self.required_level
     }
@@ -241,12 +249,14 @@ impl Lineage {
         self.level = self.level.min(own);
     }
 
-    /// Versions in force with two different layouts. One of these won; the next version ends the conflict.
+    /// Versions in force with two different layouts. One of these won; the next version ends the
+    /// conflict.
     pub fn conflicts(&self) -> impl Iterator<Item = u64> {
         self.conflicts.range(self.oldest_active..).copied()
     }
 
-    /// Members that have not offloaded layouts that are already pruned. They may have rows and blocks of any partition.
+    /// Members that have not offloaded layouts that are already pruned. They may have rows and
+    /// blocks of any partition.
     pub fn stale_holders(&self) -> BTreeSet<NodeId> {
         let mut members = self.members();
         // The first layout has version 1.
@@ -276,30 +286,33 @@ impl Lineage {
         self.iter_members().map(|node| self.trackers.get(step, node)).min().unwrap_or(0)
     }
 
-    /// The version that reads use: the newest in force whose storage nodes all have its data, or else the oldest in
-    /// force.
+    /// The version that reads use: the newest in force whose storage nodes all have its data, or
+    /// else the oldest in force.
     pub fn read_version(&self) -> u64 {
         self.vouched_version().unwrap_or(self.oldest_active)
     }
 
-    /// The newest version in force for whose data all its storage nodes have vouched. `None` while the cluster's first
-    /// layout is new: there is no data yet.
+    /// The newest version in force for whose data all its storage nodes have vouched. `None` while
+    /// the cluster's first layout is new: there is no data yet.
     pub fn vouched_version(&self) -> Option<u64> {
         let synced = |layout: &&Arc<Layout>| {
             let has_synced = |node: NodeId| self.trackers.get(Step::Sync, node) >= layout.version;
-            // If all its nodes were lost before any had synced, the data is still with an earlier layout.
+            // If all its nodes were lost before any had synced, the data is still with an earlier
+            // layout.
             self.storage(layout).all(has_synced) && layout.storage.iter().copied().any(has_synced)
         };
         self.active().rev().find(synced).map(|layout| layout.version)
     }
 
-    /// The newest version in force that every member writes to. Its storage nodes may fetch their data.
+    /// The newest version in force that every member writes to. Its storage nodes may fetch their
+    /// data.
     pub fn sync_version(&self) -> u64 {
         self.min_version(Step::Ack)
             .clamp(self.oldest_active, self.version().max(self.oldest_active))
     }
 
-    /// The nodes that each version in force waits for. Empty once all nodes read by the newest version.
+    /// The nodes that each version in force waits for. Empty once all nodes read by the newest
+    /// version.
     pub fn waiting_for(&self) -> Vec<PendingStep> {
         let members = self.members();
         let newest = self.active().rev().take(ACTIVE_MAX);
@@ -320,13 +333,14 @@ impl Lineage {
         waiting
     }
 
-    /// Records that `node` has done `step` for `version` and all earlier ones. Ignores versions that do not exist.
-    /// Returns whether anything changed.
+    /// Records that `node` has done `step` for `version` and all earlier ones. Ignores versions
+    /// that do not exist. Returns whether anything changed.
     pub fn record_step(&mut self, step: Step, node: NodeId, version: u64) -> bool {
         version <= self.version() && self.trackers.raise(step, node, version)
     }
 
-    /// Retires the versions before the one that every member reads by. Returns whether there were any.
+    /// Retires the versions before the one that every member reads by. Returns whether there were
+    /// any.
     pub fn retire_versions(&mut self) -> bool {
         if self.oldest_active == self.version() {
             return false;
@@ -342,10 +356,10 @@ impl Lineage {
         true
     }
 
-    /// Stops waiting for dead nodes: from now on, `nodes` count as having acknowledged `version` and reading by it.
-    /// With `missing_data`, they also count as synced, which gives up data that only they had. If one of them is alive
-    /// after all, its operations in flight may be lost. `away` are all unreachable nodes, including those skipped
-    /// earlier.
+    /// Stops waiting for dead nodes: from now on, `nodes` count as having acknowledged `version`
+    /// and reading by it. With `missing_data`, they also count as synced, which gives up data that
+    /// only they had. If one of them is alive after all, its operations in flight may be lost.
+    /// `away` are all unreachable nodes, including those skipped earlier.
     pub fn skip_dead(
         &mut self,
         version: u64,
@@ -377,8 +391,8 @@ impl Lineage {
         })
     }
 
-    /// Whether these nodes, with those that were lost before, are a write quorum of a replica set in force for which
-    /// `is_concerned` holds.
+    /// Whether these nodes, with those that were lost before, are a write quorum of a replica set
+    /// in force for which `is_concerned` holds.
     fn may_have_written_apart(
         &self,
         nodes: &[NodeId],
@@ -395,14 +409,16 @@ impl Lineage {
         })
     }
 
-    /// The newest version by which nodes may have written without the others. While no node reads by a version, and no
-    /// node is lost for it, each write also reaches a write quorum of the version before it.
+    /// The newest version by which nodes may have written without the others. While no node reads
+    /// by a version, and no node is lost for it, each write also reaches a write quorum of the
+    /// version before it.
     fn last_isolated_version(&self) -> u64 {
         let versions = self.trackers.of_step(Step::Read).values().chain(self.lost_nodes.values());
         versions.copied().max().unwrap_or(0).max(self.oldest_active)
     }
 
-    /// Merges the state of another node. [Compare](Self::compare) the two first: the sides of a fork must stay apart.
+    /// Merges the state of another node. [Compare](Self::compare) the two first: the sides of a
+    /// fork must stay apart.
     pub fn merge(&mut self, other: &Self) -> Result<MergeChanges, ClusterMismatch> {
         match (self.cluster, other.cluster) {
             (Some(ours), Some(theirs)) if ours != theirs => {
@@ -455,7 +471,8 @@ impl Lineage {
         })
     }
 
-    /// Merges the layouts. Returns the lowest version at which our layout lost, and the lowest at which it won.
+    /// Merges the layouts. Returns the lowest version at which our layout lost, and the lowest at
+    /// which it won.
     fn merge_layouts(&mut self, other: &Self) -> (Option<u64>, Option<u64>) {
         let mut lost = None::<u64>;
         let mut won = None::<u64>;

@@ -17,12 +17,13 @@ use crate::placement::{
 
 /// The next version, computed but not applied yet.
 ///
-/// With many nodes, the computation takes seconds, so it runs in the background. The draft keeps its inputs, and is
-/// applied only if they have not changed.
+/// With many nodes, the computation takes seconds, so it runs in the background. The draft keeps
+/// its inputs, and is applied only if they have not changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Draft {
     pub(super) base: Option<Arc<Layout>>,
-    /// The staged changes that it ends. `None` for a [`Change`](super::Change), which leaves those of other nodes staged.
+    /// The staged changes that it ends. `None` for a [`Change`](super::Change), which leaves those
+    /// of other nodes staged.
     pub(super) staged: Option<Staged>,
     /// Permanently lost nodes that the layout does without.
     pub lost: Vec<NodeId>,
@@ -38,7 +39,8 @@ pub struct Draft {
 pub enum ApplyError {
     #[error("no staged changes")]
     NothingStaged,
-    /// The requested version is not the next one: another node has applied a layout, or the number is a mistake.
+    /// The requested version is not the next one: another node has applied a layout, or the number
+    /// is a mistake.
     #[error("the next version is {next}; check `mews layout plan`, then apply version {next}")]
     WrongVersion {
         /// The correct number.
@@ -114,7 +116,8 @@ impl Lineage {
         self.stage_role(node, None, now)
     }
 
-    /// Stages the replacement of `old` by `new`, which takes over its zone, capacity, tags, and thus its partitions.
+    /// Stages the replacement of `old` by `new`, which takes over its zone, capacity, tags, and
+    /// thus its partitions.
     pub fn stage_replacement(
         &mut self,
         old: NodeId,
@@ -129,7 +132,8 @@ impl Lineage {
         self.stage_role(new, Some(role), now)
     }
 
-    /// Forgets `node`, which must not have a role in any version in force. Unstages the changes staged for it.
+    /// Forgets `node`, which must not have a role in any version in force. Unstages the changes
+    /// staged for it.
     pub fn forget_node(&mut self, node: NodeId, now: Timestamp) -> Result<(), StageError> {
         if self.members().contains(&node) {
             return Err(StageError::InUse(node));
@@ -161,8 +165,8 @@ impl Lineage {
         (roles, parameters)
     }
 
-    /// Computes the next version and its consequences. Nodes with the same lineage get the same result. Takes seconds
-    /// with many nodes and partitions.
+    /// Computes the next version and its consequences. Nodes with the same lineage get the same
+    /// result. Takes seconds with many nodes and partitions.
     pub fn draft(&self) -> Result<Draft, ApplyError> {
         if self.staged.is_empty() && self.conflicts().next().is_none() {
             return Err(ApplyError::NothingStaged);
@@ -199,8 +203,8 @@ impl Lineage {
         if version == next { Ok(()) } else { Err(ApplyError::WrongVersion { next }) }
     }
 
-    /// Makes the draft the current layout, if its inputs have not changed. `new_cluster` is the id of the cluster if this is
-    /// its first layout. Returns the consequences.
+    /// Makes the draft the current layout, if its inputs have not changed. `new_cluster` is the id
+    /// of the cluster if this is its first layout. Returns the consequences.
     pub fn apply(
         &mut self,
         draft: Draft,

@@ -25,16 +25,16 @@ use crate::{
 /// The first byte of an encoded lineage.
 const FORMAT: u8 = 1;
 
-/// The greatest version to accept. At one version per second, it takes millions of years to reach, and it is far from
-/// an overflow.
+/// The greatest version to accept. At one version per second, it takes millions of years to reach,
+/// and it is far from an overflow.
 const VERSION_MAX: u64 = 1 << 48;
 
 /// The maximum number of layouts to accept in a lineage. A node keeps a few less; see
 /// [`ACTIVE_MAX`](super::ACTIVE_MAX) and [`RETIRED_MAX`](super::RETIRED_MAX).
 pub(super) const LAYOUTS_MAX: usize = 32;
 
-/// The maximum number of nodes with trackers to accept. Trackers of removed nodes stay until their versions are
-/// forgotten.
+/// The maximum number of nodes with trackers to accept. Trackers of removed nodes stay until their
+/// versions are forgotten.
 const TRACKERS_MAX: usize = 4 * NODES_MAX;
 impl Lineage {
     /// A format byte, then CBOR.
@@ -49,8 +49,8 @@ impl Lineage {
         Hash::of(&append_encoded(Vec::new(), &layouts))
     }
 
-    /// The encoded lineage without its layouts, for a receiver with the same layouts. `hash` is their
-    /// [hash](Self::layouts_hash). Layouts are by far the largest part, and change least.
+    /// The encoded lineage without its layouts, for a receiver with the same layouts. `hash` is
+    /// their [hash](Self::layouts_hash). Layouts are by far the largest part, and change least.
     pub fn encode_delta(&self, hash: Hash) -> Vec<u8> {
         self.encode_with(Vec::new(), Some(hash))
     }
@@ -81,8 +81,8 @@ impl Lineage {
         lineage.ok_or_else(|| "layout history: its layouts are not in it".to_owned())
     }
 
-    /// The same for a lineage that may come [without its layouts](Self::encode_delta). `known` returns a lineage with
-    /// layouts of this hash. `None` if there is none.
+    /// The same for a lineage that may come [without its layouts](Self::encode_delta). `known`
+    /// returns a lineage with layouts of this hash. `None` if there is none.
     pub fn decode_delta<'a>(
         bytes: &[u8],
         known: impl FnOnce(Hash) -> Option<&'a Self>,
@@ -99,13 +99,15 @@ impl Lineage {
         checked.map(Some).map_err(|error| format!("layout history: {error}"))
     }
 
-    /// Passes the fields of an encoded lineage to a serializer. With this, the simulator checks their levels.
+    /// Passes the fields of an encoded lineage to a serializer. With this, the simulator checks
+    /// their levels.
     pub fn serialize_encoded<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
         StoredHistory::decode(bytes).map_err(serde::ser::Error::custom)?.serialize(to)
     }
 
-    /// Checks the invariants that the rest of the program relies on. Layouts and staged changes have been checked
-    /// separately. Call this for the result of a merge too: one confused member must not stop all others.
+    /// Checks the invariants that the rest of the program relies on. Layouts and staged changes
+    /// have been checked separately. Call this for the result of a merge too: one confused member
+    /// must not stop all others.
     pub fn check(&self) -> Result<(), String> {
         let first = self.layouts.first_key_value().map_or(0, |(version, _)| *version);
         let last = self.version();

@@ -1,8 +1,10 @@
-//! The operator's wish: copies, zones and the primary zone. A loss lowers what a layout has, and never the wish.
+//! The operator's wish: copies, zones and the primary zone. A loss lowers what a layout has, and
+//! never the wish.
 //!
-//! Each draft starts from the wish, and comes as close to it as its nodes allow. Chosen values are in
-//! [`Parameters::wanted`]. Nobody chooses a number of zones under the default redundancy, "as many as there are". So a
-//! cluster wants the zones that it has had, until the operator removes one.
+//! Each draft starts from the wish, and comes as close to it as its nodes allow. Chosen values are
+//! in [`Parameters::wanted`]. Nobody chooses a number of zones under the default redundancy, "as
+//! many as there are". So a cluster wants the zones that it has had, until the operator removes
+//! one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,8 +38,9 @@ impl ZoneGap {
     }
 }
 
-/// The zones over which the `wanted` parameters spread each object, if so many `zones` have storage. A wanted primary zone
-/// does not count with too few copies: the layout then does without it, and spreads the copies.
+/// The zones over which the `wanted` parameters spread each object, if so many `zones` have
+/// storage. A wanted primary zone does not count with too few copies: the layout then does without
+/// it, and spreads the copies.
 fn count_wanted_spread(wanted: &Parameters, zones: usize) -> usize {
     let mut wanted = wanted.clone();
     if wanted.replication < PRIMARY_ZONE_COPIES_MIN {
@@ -67,7 +70,8 @@ impl Layout {
         self.list_storage_zones().len().max(self.wanted_zones.unwrap_or(0).into())
     }
 
-    /// The only storage node of a store whose one copy nobody has chosen. A first layout shows that without a mark.
+    /// The only storage node of a store whose one copy nobody has chosen. A first layout shows that
+    /// without a mark.
     pub fn find_unchosen_holder(&self) -> Option<(NodeId, &Role)> {
         let [node] = self.storage[..] else { return None };
         let role = self.roles.get(&node)?;
@@ -86,7 +90,8 @@ pub(super) struct Occasion {
 }
 
 impl Lineage {
-    /// The next layout with `replication` copies, as close to the `wanted` zones as its nodes allow.
+    /// The next layout with `replication` copies, as close to the `wanted` zones as its nodes
+    /// allow.
     pub(super) fn solve_towards_wish(
         &self,
         previous: Option<&Layout>,
@@ -128,8 +133,9 @@ impl Lineage {
         self.loss_version.max(self.forced_version)
     }
 
-    /// The storage nodes that have left, and whose places in their zones are still free, the latest first. Empty while
-    /// the wish is fulfilled: a new node is then no successor. The `absent` nodes have a staged role, but may never return.
+    /// The storage nodes that have left, and whose places in their zones are still free, the latest
+    /// first. Empty while the wish is fulfilled: a new node is then no successor. The `absent`
+    /// nodes have a staged role, but may never return.
     pub fn list_vacancies(&self, absent: &[NodeId]) -> Vec<(NodeId, Role)> {
         let has_zone_gap = self.current().is_some_and(|layout| layout.find_zone_gap().is_some());
         if !has_zone_gap && self.copies() >= self.wanted_copies() {

@@ -1,14 +1,15 @@
 //! Fills the nodes' quotas: with the least movement, then in balance.
 //!
-//! The choices are pairs of a partition and a node. The pairs that a partition admits (distinct nodes, enough zones)
-//! form a matroid, because its sets are those that flow reaches in the paper's network. The pairs that a node admits
-//! form another. The solution is a common basis with the most pairs of the previous layout: weighted matroid
-//! intersection by successive shortest paths (Lawler 1975; Schrijver, "Combinatorial Optimization", ch. 41). Paths lead
-//! from node to node: a partition leaves one for the next; see [`ExchangeGraph`].
+//! The choices are pairs of a partition and a node. The pairs that a partition admits (distinct
+//! nodes, enough zones) form a matroid, because its sets are those that flow reaches in the paper's
+//! network. The pairs that a node admits form another. The solution is a common basis with the most
+//! pairs of the previous layout: weighted matroid intersection by successive shortest paths (Lawler
+//! 1975; Schrijver, "Combinatorial Optimization", ch. 41). Paths lead from node to node: a
+//! partition leaves one for the next; see [`ExchangeGraph`].
 //!
-//! Among the best assignments, balance selects the one with the least sum of load²/capacity. It shifts single
-//! partitions along paths that move nothing more, until no such path exists. Then the result is optimal, because the
-//! sum is convex.
+//! Among the best assignments, balance selects the one with the least sum of load²/capacity. It
+//! shifts single partitions along paths that move nothing more, until no such path exists. Then the
+//! result is optimal, because the sum is convex.
 
 use super::{AssignmentProblem, exchange::ExchangeGraph};
 
@@ -75,8 +76,8 @@ impl<'a> PartialAssignment<'a> {
                 let candidates = (0..self.quotas.len()).filter(|node| {
                     self.has_room(*node) && self.problem.can_add(&self.nodes[partition], *node)
                 });
-                // A pseudorandom choice among equally empty nodes spreads a node's partitions over many others, which
-                // all help when it is lost.
+                // A pseudorandom choice among equally empty nodes spreads a node's partitions over
+                // many others, which all help when it is lost.
                 let rank = |node: &usize| (self.marginal_load(*node), hash_pair(partition, *node));
                 let Some(node) = candidates.min_by_key(rank) else { break };
                 self.add_replica(partition, node);
@@ -100,7 +101,8 @@ impl<'a> PartialAssignment<'a> {
         true
     }
 
-    /// Shifts partitions from full nodes to empty ones, while the sum of load²/capacity falls and nothing more moves.
+    /// Shifts partitions from full nodes to empty ones, while the sum of load²/capacity falls and
+    /// nothing more moves.
     fn balance(&mut self, exchanges: &mut ExchangeGraph) {
         loop {
             let mut fullest: Vec<usize> = (0..self.quotas.len()).collect();
@@ -157,7 +159,8 @@ impl<'a> PartialAssignment<'a> {
     }
 }
 
-/// A pseudorandom number for a pair, equal on all machines (the finaliser of SplitMix64; Steele et al., 2014).
+/// A pseudorandom number for a pair, equal on all machines (the finaliser of SplitMix64; Steele et
+/// al., 2014).
 fn hash_pair(partition: usize, node: usize) -> u64 {
     let mut z = ((partition as u64) << 32 | node as u64).wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

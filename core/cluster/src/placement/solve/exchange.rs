@@ -2,8 +2,9 @@
 
 use super::AssignmentProblem;
 
-/// The cost of a path: first the pairs of the previous layout that it gives up, then its steps. Among the cheapest
-/// paths, one with the fewest steps can be applied as a whole, even if it passes through a partition twice.
+/// The cost of a path: first the pairs of the previous layout that it gives up, then its steps.
+/// Among the cheapest paths, one with the fewest steps can be applied as a whole, even if it passes
+/// through a partition twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PathCost {
     /// Additional copies to fetch; negative if fewer.
@@ -22,7 +23,8 @@ pub(super) struct ExchangeGraph<'a> {
     counts: Vec<[u32; 3]>,
     /// The least cost in `counts`, or [`NO_EDGE`].
     min_costs: Vec<i8>,
-    /// For each node, the number of incomplete partitions that could have a copy there, at cost −1 and 0.
+    /// For each node, the number of incomplete partitions that could have a copy there, at cost −1
+    /// and 0.
     addable_counts: Vec<[u32; 2]>,
 }
 
@@ -87,7 +89,8 @@ impl<'a> ExchangeGraph<'a> {
         paths
     }
 
-    /// Adds a copy of an incomplete partition at the path's first node, and shifts others along the path.
+    /// Adds a copy of an incomplete partition at the path's first node, and shifts others along the
+    /// path.
     pub fn add_along(&mut self, path: &[usize], assigned: &mut [Vec<usize>]) {
         let first = path[0];
         let kept = self.addable_counts[first][0] > 0;

@@ -1,6 +1,7 @@
 //! Layouts with a primary zone, which holds a write quorum of every partition.
 //!
-//! The copies in that zone and those in the others are two independent problems, apart from the size of a partition.
+//! The copies in that zone and those in the others are two independent problems, apart from the
+//! size of a partition.
 
 use std::collections::BTreeSet;
 
@@ -87,7 +88,8 @@ fn restrict_problem(
     }
 }
 
-/// If a layout has two zones and neither works alone: the same with the primary zone that leaves the most capacity.
+/// If a layout has two zones and neither works alone: the same with the primary zone that leaves
+/// the most capacity.
 pub fn propose_primary_zone(layout: &Layout) -> Option<Layout> {
     let zone_of = |node| layout.roles.get(&node).map(|role| role.zone.as_str());
     let zones: BTreeSet<&str> = layout.storage.iter().copied().filter_map(zone_of).collect();

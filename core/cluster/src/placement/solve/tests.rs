@@ -153,8 +153,8 @@ fn large_layout_uses_nearly_all_capacity_and_moves_the_minimum() {
     };
     let first = compute_layout(None, 1, hundred_roles(), parameters.clone()).expect("a layout");
     assert_eq!(first.check(), Ok(()));
-    // No assignment uses more than the sum of capacities. Rounding to whole partitions costs less than one partition
-    // per node.
+    // No assignment uses more than the sum of capacities. Rounding to whole partitions costs less
+    // than one partition per node.
     let all: u64 = hundred_roles().values().filter_map(|role| role.capacity).sum();
     let used = first.partition_size() * 3 * first.partitions() as u64;
     assert!(used <= all && all - used < 100 * first.partition_size(), "{used} of {all}");

@@ -32,7 +32,8 @@ fn find_lost_relays(status: &Status) -> Vec<Problem> {
 }
 
 fn find_only_relay(status: &Status) -> Option<Problem> {
-    // The absence of a storage node is the greater problem. Nothing else reports that of a second gateway.
+    // The absence of a storage node is the greater problem. Nothing else reports that of a second
+    // gateway.
     if !status.list_storage_nodes().into_iter().all(|node| status.is_up(node)) {
         return None;
     }

@@ -53,7 +53,8 @@ pub async fn read(
     read_with_repair(cx, target, payload, false).await
 }
 
-/// Like [`read`], but without the payload, and for callers that acknowledge the version: it is on a write quorum.
+/// Like [`read`], but without the payload, and for callers that acknowledge the version: it is on a
+/// write quorum.
 pub async fn read_from_write_quorum(
     cx: &Cx,
     target: &Target,
@@ -61,8 +62,9 @@ pub async fn read_from_write_quorum(
     read_with_repair(cx, target, false, true).await
 }
 
-/// Read repair may give replicas an object whose writer reached too few of them. While the bucket is being deleted,
-/// these replicas may already have reported that it is empty. So a reader lifts the bucket's seal first, like a writer.
+/// Read repair may give replicas an object whose writer reached too few of them. While the bucket
+/// is being deleted, these replicas may already have reported that it is empty. So a reader lifts
+/// the bucket's seal first, like a writer.
 async fn read_with_repair(
     cx: &Cx,
     target: &Target,

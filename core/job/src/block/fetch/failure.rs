@@ -42,7 +42,8 @@ fn read_cause(row: &BlockErrorRow, holders: &[NodeId]) -> BlockErrorCause {
 }
 
 pub(crate) enum FailureReason {
-    /// It is lost, but only leftover references need it. It is still retried, but does not count as missing.
+    /// It is lost, but only leftover references need it. It is still retried, but does not count as
+    /// missing.
     GivenUp,
     /// This node no longer holds the block.
     Moved,

@@ -1,4 +1,5 @@
-//! Feeds the queue into a window of fetches. No block waits for a slow one, in its own page or in an earlier one.
+//! Feeds the queue into a window of fetches. No block waits for a slow one, in its own page or in
+//! an earlier one.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -31,7 +32,8 @@ use crate::{
 /// Blocks between two rests.
 const PAGE_BLOCKS: usize = 64;
 
-/// The most fetches at a time. A size is known only on arrival, so the memory is bounded for full blocks, too.
+/// The most fetches at a time. A size is known only on arrival, so the memory is bounded for full
+/// blocks, too.
 const FETCHES_MAX: usize = 128;
 const FULL_BLOCKS_BYTES_MAX: usize = 128 << 20;
 
@@ -44,7 +46,8 @@ struct QueueFeed<'a> {
     run: &'a FetchRun<'a>,
     window: Window<BoxFuture<'a, Result<(Hash, FetchOutcome), PeerError>>>,
     in_flight: BTreeSet<Hash>,
-    /// The mean size of the last blocks on the line. The queue is in order of hash, so the next ones are alike.
+    /// The mean size of the last blocks on the line. The queue is in order of hash, so the next
+    /// ones are alike.
     mean_bytes: u32,
     /// With newer rates in its view.
     refreshed: Option<Cx>,

@@ -13,10 +13,11 @@ pub(super) enum FetchError {
     AllFailed(Vec<(NodeId, PeerError)>),
 }
 
-/// Loads a block of about `bytes` bytes. A source that finds its own copy damaged or missing repairs it itself.
+/// Loads a block of about `bytes` bytes. A source that finds its own copy damaged or missing
+/// repairs it itself.
 ///
-/// After the known holders, all other nodes are asked. Of two layouts that were applied at the same time, one is
-/// forgotten, and with it the holders of the blocks that were written under it.
+/// After the known holders, all other nodes are asked. Of two layouts that were applied at the same
+/// time, one is forgotten, and with it the holders of the blocks that were written under it.
 pub(super) async fn load_block(
     cx: &Cx,
     (block, bytes): (Hash, u32),

@@ -1,7 +1,7 @@
 //! Reports a scrub that falls behind its schedule.
 //!
-//! A downtime, a pause or a jump of the clock makes blocks overdue, too, but the scrub then catches up. So overdue blocks only
-//! begin a measurement of its speed, which counts uptime.
+//! A downtime, a pause or a jump of the clock makes blocks overdue, too, but the scrub then catches
+//! up. So overdue blocks only begin a measurement of its speed, which counts uptime.
 
 use std::time::Duration;
 
@@ -27,13 +27,15 @@ use crate::rows::commit_local;
 /// A block waits up to a day for its batch, which may take another day.
 const OVERDUE_AFTER: Duration = Duration::from_hours(2 * 24);
 
-/// The uptime of one measurement. It has whole days, because the scrub may have only some hours of each.
+/// The uptime of one measurement. It has whole days, because the scrub may have only some hours of
+/// each.
 const MEASURED_SECONDS: u64 = 2 * 24 * 3600;
 
 /// A restart loses the uptime since the last write of the row.
 const SAVE_INTERVAL: Duration = Duration::from_mins(10);
 
-/// The job runs each minute. After a longer gap than this, the machine was suspended, or the job was stalled.
+/// The job runs each minute. After a longer gap than this, the machine was suspended, or the job
+/// was stalled.
 const GAP_MAX: Duration = Duration::from_hours(1);
 
 /// Exists while blocks are overdue.

@@ -1,8 +1,9 @@
 //! Converts the daily holds that release 0.5.0 has stored.
 //!
-//! That release postponed the blocks of a daily hold to one due time, which is in the hold's `due`. It ended a hold by setting
-//! `ended_at`, and removed the row later. The conversion makes those blocks due, so that the queue parks or deletes them.
-//! Without it, they could not yield to a tight disk for up to a day.
+//! That release postponed the blocks of a daily hold to one due time, which is in the hold's `due`.
+//! It ended a hold by setting `ended_at`, and removed the row later. The conversion makes those
+//! blocks due, so that the queue parks or deletes them. Without it, they could not yield to a tight
+//! disk for up to a day.
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, task::Cx};
@@ -12,7 +13,8 @@ use super::{
     hold::{edit_daily, list_holds, remove_daily},
 };
 
-/// Call before the queue parks blocks. The row of a hold changes last, so the next run repeats an interrupted conversion.
+/// Call before the queue parks blocks. The row of a hold changes last, so the next run repeats an
+/// interrupted conversion.
 pub(crate) async fn adopt_earlier_holds(cx: &Cx) -> Result<(), PeerError> {
     for hold in list_holds(cx).await? {
         if !hold.needs_adoption() {

@@ -1,9 +1,10 @@
 //! Decides where a held block waits in the queue.
 //!
-//! The hold of an explicit snapshot has a known end, which is the due time of its blocks. The end of a daily hold is not
-//! known in advance. So its blocks are *parked*: their due times are beyond any real date, in the order of the deletions.
-//! Both the end of a hold and a tight disk then delete blocks from the front of the parked range.
-//! The blocks of the trash wait in the same way, in a range of their own.
+//! The hold of an explicit snapshot has a known end, which is the due time of its blocks. The end
+//! of a daily hold is not known in advance. So its blocks are *parked*: their due times are beyond
+//! any real date, in the order of the deletions. Both the end of a hold and a tight disk then
+//! delete blocks from the front of the parked range. The blocks of the trash wait in the same way,
+//! in a range of their own.
 
 use std::time::Duration;
 
@@ -23,8 +24,8 @@ use mews_store::{
 use super::unlink::ReapEntry;
 use crate::rows::{commit_local, remove_op};
 
-/// The low bits of a parked due time, which have the time of the deletion. They wrap every 17 years, and the deletions of
-/// that one day are then out of order.
+/// The low bits of a parked due time, which have the time of the deletion. They wrap every 17
+/// years, and the deletions of that one day are then out of order.
 const TIME_BITS: u32 = 39;
 
 /// The greatest epoch that fits between the two bits of the ranges and the time of the deletion.
@@ -40,7 +41,8 @@ pub(super) enum WaitingRange {
 }
 
 impl WaitingRange {
-    /// The due time of a block: the bit of the range, then the epoch of the deletion, then the time of the deletion.
+    /// The due time of a block: the bit of the range, then the epoch of the deletion, then the time
+    /// of the deletion.
     ///
     /// The epoch comes first, so no wrong clock moves a block past a snapshot.
     pub(super) fn to_due(self, count: &BlockCountRow) -> Timestamp {
@@ -82,8 +84,8 @@ pub(super) fn reschedule_ops((row_key, block): ReapEntry, due: Timestamp) -> [Op
     [remove_op(Table::Queue, row_key), Op::Enqueue { due, job: QueueItem::Reap { block } }]
 }
 
-/// The count of each block, in the order of the entries. A damaged count is `None`, like a missing one: the transaction
-/// that reaps a block checks the count again.
+/// The count of each block, in the order of the entries. A damaged count is `None`, like a missing
+/// one: the transaction that reaps a block checks the count again.
 pub(super) async fn read_counts(
     cx: &Cx,
     entries: &[ReapEntry],
@@ -112,7 +114,8 @@ pub(super) async fn advance_blocks(cx: &Cx, from: Timestamp) -> Result<(), PeerE
         let now = cx.own_time().date();
         let mut ops = Vec::new();
         for (entry, count) in entries.into_iter().zip(counts) {
-            // A block that has just lost its last reference keeps its delay, because a download may still read the block.
+            // A block that has just lost its last reference keeps its delay, because a download may
+            // still read the block.
             let due = match count.and_then(|count| count.unreferenced_at) {
                 Some(unreferenced_at) => unreferenced_at.min(now).after(delay).max(now),
                 None => now,

@@ -1,9 +1,11 @@
 //! Decides when the hold of a daily snapshot ends.
 //!
-//! A hold lasts until four days (the setting, less a day) after the next snapshot. So the newest snapshot always holds its
-//! blocks, however late the next one is. A tight disk deletes single blocks, in the module `parked`.
+//! A hold lasts until four days (the setting, less a day) after the next snapshot. So the newest
+//! snapshot always holds its blocks, however late the next one is. A tight disk deletes single
+//! blocks, in the module `parked`.
 //!
-//! A hold is *extended* once it has outlasted the duration of the holds that never yield. Only such a hold ends for room.
+//! A hold is *extended* once it has outlasted the duration of the holds that never yield. Only such
+//! a hold ends for room.
 
 use std::time::Duration;
 
@@ -47,13 +49,15 @@ pub(crate) enum HoldVerdict {
 }
 
 pub(crate) fn judge_hold(facts: HoldFacts) -> HoldVerdict {
-    // A clock that is behind must not date the replacement: the hold would end as soon as the clock is corrected.
+    // A clock that is behind must not date the replacement: the hold would end as soon as the clock
+    // is corrected.
     if !facts.is_replaced || matches!(facts.clock, ClockState::Behind(_)) {
         return HoldVerdict::Lasts;
     }
     let Some(replaced_at) = facts.replaced_at else { return HoldVerdict::NeedsDate };
     if facts.corrected_time.is_misdated(replaced_at) {
-        // The stored date is from a clock that was ahead. Replace it, or the hold would last until that date.
+        // The stored date is from a clock that was ahead. Replace it, or the hold would last until
+        // that date.
         return HoldVerdict::NeedsDate;
     }
     let end_after_replacement = replaced_at.after(facts.duration.saturating_sub(DAY));
@@ -68,7 +72,8 @@ pub(crate) fn judge_hold(facts: HoldFacts) -> HoldVerdict {
     }
 }
 
-/// Whether a hold that never yields has lasted for its `duration`. Without an agreed time, no hold ends.
+/// Whether a hold that never yields has lasted for its `duration`. Without an agreed time, no hold
+/// ends.
 pub(crate) fn has_firm_hold_ended(
     hold: &HoldRow,
     duration: Duration,
@@ -95,7 +100,8 @@ pub(crate) async fn count_extended(cx: &Cx, holds: &[StoredHold]) -> Result<usiz
     Ok(holds.iter().take_while(is_extended).count())
 }
 
-/// Ends the oldest hold if it is extended, so that the job `snapshot` removes its file. Returns whether a hold has ended.
+/// Ends the oldest hold if it is extended, so that the job `snapshot` removes its file. Returns
+/// whether a hold has ended.
 pub(super) async fn end_extended_hold(cx: &Cx) -> Result<bool, PeerError> {
     let holds = list_daily_holds(cx).await?;
     let [oldest, next, ..] = &holds[..] else { return Ok(false) };

@@ -1,4 +1,5 @@
-//! Decides whether a hold or the trash keeps a block whose deletion is due, and postpones such blocks.
+//! Decides whether a hold or the trash keeps a block whose deletion is due, and postpones such
+//! blocks.
 //!
 //! Each deletion of a block passes this check, so no snapshot loses a block unnoticed.
 
@@ -27,7 +28,8 @@ use crate::{
     rows::{commit_local, remove_op},
 };
 
-/// The wait of a block whose hold has no known end, or has ended by this node's clock but not by the agreed time.
+/// The wait of a block whose hold has no known end, or has ended by this node's clock but not by
+/// the agreed time.
 const RECHECK_DELAY: Duration = Duration::from_mins(10);
 
 /// The wait of a block for a sync, which usually follows a missed write within this time.
@@ -36,7 +38,8 @@ const SYNC_DELAY: Duration = Duration::from_mins(1);
 /// The files that are measured for each page of the queue. Each costs a seek.
 const FILES_SAMPLED: usize = 16;
 
-/// Everything that may keep an unreferenced block now: the holds, the trash, a doubt, and a pending sync.
+/// Everything that may keep an unreferenced block now: the holds, the trash, a doubt, and a pending
+/// sync.
 pub(crate) struct BlockGate {
     /// The holds of explicit snapshots, and of snapshots before upgrades. They never yield.
     firm_holds: Vec<HoldRow>,
@@ -67,7 +70,8 @@ pub(super) struct Cover {
 }
 
 impl BlockGate {
-    /// Reads the holds, and stores nothing. A firm hold whose date is in the future counts as if it began now.
+    /// Reads the holds, and stores nothing. A firm hold whose date is in the future counts as if it
+    /// began now.
     pub(crate) async fn load(cx: &Cx) -> Result<Self, PeerError> {
         let view = cx.view();
         let now = cx.now();
@@ -106,7 +110,8 @@ impl BlockGate {
         })
     }
 
-    /// Deletes blocks that none of these holds keeps. During a doubt or before a sync, their entries are postponed instead.
+    /// Deletes blocks that none of these holds keeps. During a doubt or before a sync, their
+    /// entries are postponed instead.
     pub(super) async fn reap_free_blocks(
         &self,
         cx: &Cx,
@@ -167,8 +172,8 @@ impl BlockGate {
         cover.firm_until.is_some() || cover.newest_daily.is_some() || cover.is_in_window
     }
 
-    /// Whether the trash or a hold will probably keep deleted data whose blocks still have their references. It relies on
-    /// clocks, so only reports may use it.
+    /// Whether the trash or a hold will probably keep deleted data whose blocks still have their
+    /// references. It relies on clocks, so only reports may use it.
     pub(crate) fn may_keep(&self, written_at: Timestamp) -> bool {
         let mut holds = self.daily_holds.iter().map(|hold| &hold.row).chain(&self.firm_holds);
         self.is_trash_open() || holds.any(|hold| written_at <= hold.since)
@@ -214,17 +219,19 @@ impl BlockGate {
         }
         let holds = self.firm_holds.iter().filter(|hold| hold.covers(count));
         let end = holds.map(|hold| hold.since).max()?.after(self.duration);
-        // If this node's clock is far behind, the queue would take an entry at `end` for a misdated one, so check again soon instead.
+        // If this node's clock is far behind, the queue would take an entry at `end` for a misdated
+        // one, so check again soon instead.
         let is_near = end.is_pending(self.now.date(), self.duration);
         Some(if is_near { end.max(soon) } else { soon })
     }
 }
 
-/// Whether deletions wait for a sync, because this node may have missed a write. That write may be a copy that refers to an
-/// unreferenced block, and this node may have the block's last sound file. After a loss of nodes,
-/// they also wait until the node has restored the references of its objects.
+/// Whether deletions wait for a sync, because this node may have missed a write. That write may be
+/// a copy that refers to an unreferenced block, and this node may have the block's last sound file.
+/// After a loss of nodes, they also wait until the node has restored the references of its objects.
 ///
-/// A nearly full disk deletes without waiting, because it may itself be the reason for the missed writes.
+/// A nearly full disk deletes without waiting, because it may itself be the reason for the missed
+/// writes.
 async fn must_await_sync(cx: &Cx) -> Result<bool, PeerError> {
     let lacks_rows = cx.ask(control::MayLackWrites).await || may_lack_references(cx).await?;
     Ok(lacks_rows && !is_short_of_space(cx).await)
@@ -240,7 +247,8 @@ async fn is_short_of_space(cx: &Cx) -> bool {
 /// What happens to a block whose deletion is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BlockVerdict {
-    /// The block has references again, so only its entry is removed. Its next deletion queues a new entry.
+    /// The block has references again, so only its entry is removed. Its next deletion queues a new
+    /// entry.
     InUse,
     /// Nothing keeps the block.
     Free,
@@ -248,7 +256,8 @@ enum BlockVerdict {
     Trashed,
     /// A hold that never yields keeps the block until this time.
     WaitsUntil(Timestamp),
-    /// Only daily holds keep the block. Its bytes count for the newest of them, which has this index.
+    /// Only daily holds keep the block. Its bytes count for the newest of them, which has this
+    /// index.
     Parked { hold: usize },
 }
 
@@ -264,14 +273,16 @@ fn judge_block(count: &BlockCountRow, cover: Cover) -> BlockVerdict {
     }
 }
 
-/// Postpones the entries of the blocks that a hold or the trash keeps, and deletes the other blocks.
+/// Postpones the entries of the blocks that a hold or the trash keeps, and deletes the other
+/// blocks.
 pub(crate) async fn reap_due_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<Reaped, PeerError> {
     if entries.is_empty() {
         return Ok(Reaped::default());
     }
     let mut gate = BlockGate::load(cx).await?;
-    // Correct the dates only here, when a deletion is due, because no earlier deletion is due under a clock that is behind. Under
-    // such a clock, every hold seems to be from the future, and its new date would end it as soon as the clock is right.
+    // Correct the dates only here, when a deletion is due, because no earlier deletion is due under
+    // a clock that is behind. Under such a clock, every hold seems to be from the future, and its
+    // new date would end it as soon as the clock is right.
     commit_local(cx, std::mem::take(&mut gate.corrections)).await?;
     let has_holds = !gate.firm_holds.is_empty() || !gate.daily_holds.is_empty();
     if !has_holds && !gate.is_trash_open() && gate.permit.is_some() {
@@ -288,7 +299,8 @@ pub(crate) async fn reap_due_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<
             continue;
         };
         match judge_block(&count, gate.find_new_cover(&count)) {
-            // Only the entry goes. If the block lost its references meanwhile, a reap would delete it without a look at the holds.
+            // Only the entry goes. If the block lost its references meanwhile, a reap would delete
+            // it without a look at the holds.
             BlockVerdict::InUse => batch.ops.push(remove_op(Table::Queue, row_key)),
             BlockVerdict::Free => free.push((row_key, block)),
             BlockVerdict::Trashed => trashed.push(((row_key, block), count)),
@@ -307,7 +319,8 @@ pub(crate) async fn reap_due_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<
         if parked.is_empty() {
             continue;
         }
-        // At least one byte: a hold with 0 bytes is renewed on days without a change, and would keep its blocks for ever.
+        // At least one byte: a hold with 0 bytes is renewed on days without a change, and would
+        // keep its blocks for ever.
         let added = estimate_bytes(cx, parked).await.max(1);
         let daily = DailyHold { bytes: hold.daily().bytes.saturating_add(added), ..hold.daily() };
         batch.ops.push(hold.set_op(&HoldRow { daily: Some(daily), ..hold.row }));
@@ -321,7 +334,8 @@ pub(crate) async fn reap_due_blocks(cx: &Cx, entries: Vec<ReapEntry>) -> Result<
     gate.reap_free_blocks(cx, free).await
 }
 
-/// The size of the files of these blocks, from a sample. It is 0 if their disk fails, because that space will not become free.
+/// The size of the files of these blocks, from a sample. It is 0 if their disk fails, because that
+/// space will not become free.
 async fn estimate_bytes(cx: &Cx, mut blocks: Vec<Hash>) -> u64 {
     let count = blocks.len() as u64;
     blocks.truncate(FILES_SAMPLED);
@@ -329,8 +343,8 @@ async fn estimate_bytes(cx: &Cx, mut blocks: Vec<Hash>) -> u64 {
     measure_files(cx, blocks).await.unwrap_or(0).saturating_mul(count) / sampled.max(1)
 }
 
-/// The size of the files of these blocks, or their greatest size if their disk fails. With a size of 0, a failing disk
-/// would let all blocks yield.
+/// The size of the files of these blocks, or their greatest size if their disk fails. With a size
+/// of 0, a failing disk would let all blocks yield.
 pub(super) async fn measure_or_assume(cx: &Cx, blocks: Vec<Hash>) -> u64 {
     let greatest = blocks.len() as u64 * u64::from(cx.view().config.block_size);
     measure_files(cx, blocks).await.unwrap_or(greatest)

@@ -1,8 +1,9 @@
 //! The rows of holds: how a hold begins, how it is changed, and how it is removed.
 //!
-//! The rows in a snapshot are useless without their blocks. So a snapshot has a *hold*, which keeps each block that the
-//! snapshot can refer to. No clock decides which blocks those are. A counter, the *epoch*, rises before and after each copy,
-//! and [`HoldRow::covers`] compares the epochs of the copy with the epochs in which a block had references.
+//! The rows in a snapshot are useless without their blocks. So a snapshot has a *hold*, which keeps
+//! each block that the snapshot can refer to. No clock decides which blocks those are. A counter,
+//! the *epoch*, rises before and after each copy, and [`HoldRow::covers`] compares the epochs of
+//! the copy with the epochs in which a block had references.
 
 use mews_base::{sort, time::Timestamp};
 use mews_cluster::{
@@ -101,7 +102,8 @@ pub(crate) fn select_daily_holds(mut holds: Vec<StoredHold>) -> Vec<StoredHold> 
     holds
 }
 
-/// The times of the explicit snapshots that have a hold. The snapshot before an upgrade is not among them.
+/// The times of the explicit snapshots that have a hold. The snapshot before an upgrade is not
+/// among them.
 pub(crate) async fn list_explicit_times(cx: &Cx) -> Result<Vec<Timestamp>, PeerError> {
     let holds = list_holds(cx).await?.into_iter();
     Ok(holds.filter(|hold| hold.key == key::snapshot(hold.at)).map(|hold| hold.at).collect())
@@ -155,7 +157,8 @@ async fn load_epoch(cx: &Cx) -> Result<(u64, Guard), PeerError> {
     if let Some(epoch) = stored {
         return Ok((epoch, guard));
     }
-    // The row of the epoch is missing or damaged. The newest hold shows how far the counter had come.
+    // The row of the epoch is missing or damaged. The newest hold shows how far the counter had
+    // come.
     let holds = list_holds(cx).await?;
     let epoch = holds.iter().map(|hold| hold.row.first_epoch + 1).max().unwrap_or(0);
     Ok((epoch, guard))
@@ -196,8 +199,8 @@ pub(crate) async fn begin(cx: &Cx, id: SnapshotId) -> Result<(), PeerError> {
 pub(crate) enum Reach {
     /// The snapshot cannot refer to a block that arrives after the copy.
     EndOfCopy,
-    /// For an undo, all nodes take a snapshot, and they finish at different times. A row in the last of those snapshots can
-    /// refer to a block that has arrived here after this node's copy.
+    /// For an undo, all nodes take a snapshot, and they finish at different times. A row in the
+    /// last of those snapshots can refer to a block that has arrived here after this node's copy.
     NextSnapshot,
 }
 
@@ -222,7 +225,8 @@ pub(crate) async fn finish(cx: &Cx, id: SnapshotId, reach: Reach) -> Result<(), 
     }
 }
 
-/// Ends the hold of the daily snapshot named `at`. The queue then finds that no hold covers its parked blocks.
+/// Ends the hold of the daily snapshot named `at`. The queue then finds that no hold covers its
+/// parked blocks.
 pub(crate) async fn remove_daily(cx: &Cx, at: Timestamp) -> Result<(), PeerError> {
     commit_local(cx, vec![meta::SNAPSHOT_HOLDS.at(key::daily_snapshot(at)).remove_op()]).await
 }
@@ -235,8 +239,9 @@ pub(crate) async fn release_explicit(cx: &Cx, at: Timestamp) -> Result<(), PeerE
     recheck_blocks(cx, hold.map_or(at, |hold| hold.since)).await
 }
 
-/// Makes the blocks of all holds due, except for the parked blocks of daily snapshots. Call after the operator has shortened
-/// the duration of holds, while the task's view still has the old duration.
+/// Makes the blocks of all holds due, except for the parked blocks of daily snapshots. Call after
+/// the operator has shortened the duration of holds, while the task's view still has the old
+/// duration.
 pub(crate) async fn recheck_explicit_holds(cx: &Cx) -> Result<(), PeerError> {
     for hold in list_holds(cx).await? {
         if hold.row.daily.is_none() {
@@ -246,7 +251,8 @@ pub(crate) async fn recheck_explicit_holds(cx: &Cx) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// Makes the blocks due that wait for the end of the hold that began at `since`. That end is the due time of all of them.
+/// Makes the blocks due that wait for the end of the hold that began at `since`. That end is the
+/// due time of all of them.
 async fn recheck_blocks(cx: &Cx, since: Timestamp) -> Result<(), PeerError> {
     advance_blocks(cx, since.after(cx.view().config.tuning.firm_hold())).await
 }

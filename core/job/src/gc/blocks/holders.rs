@@ -1,6 +1,7 @@
 //! Asks the holders of a block whether they still need this node's file of it.
 //!
-//! The file may be the last sound copy. It therefore stays unless each holder has answered, and has either no reference or a file.
+//! The file may be the last sound copy. It therefore stays unless each holder has answered, and has
+//! either no reference or a file.
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Hash, NodeId, Position};
@@ -33,8 +34,9 @@ struct ReleasedBlock {
     has_other_file: bool,
 }
 
-/// Removes the references of a page whose blocks are on all holders that need them. Returns how many references had to
-/// stay. By now, the holders have the references: if none needs a block, its references have been dropped.
+/// Removes the references of a page whose blocks are on all holders that need them. Returns how
+/// many references had to stay. By now, the holders have the references: if none needs a block, its
+/// references have been dropped.
 pub(crate) async fn release_page(cx: &Cx, rows: Rows, verifies: bool) -> Result<u64, PeerError> {
     let mut blocks: BTreeMap<Hash, ReleasedBlock> = BTreeMap::new();
     for (row_key, _) in rows {
@@ -54,8 +56,8 @@ pub(crate) async fn release_page(cx: &Cx, rows: Rows, verifies: bool) -> Result<
     Ok(kept.into_iter().map(|block| block.reference_keys.len() as u64).sum())
 }
 
-/// Lets the references go whose blocks this node lacks, too. Otherwise, the offload would wait for ever for a block that is
-/// lost everywhere.
+/// Lets the references go whose blocks this node lacks, too. Otherwise, the offload would wait for
+/// ever for a block that is lost everywhere.
 async fn release_absent_blocks(
     cx: &Cx,
     blocks: &mut BTreeMap<Hash, ReleasedBlock>,
@@ -68,7 +70,8 @@ async fn release_absent_blocks(
     }
     let has_files = ask_for_files(cx, me, &staying).await?;
     for (hash, has_file) in staying.into_iter().zip(has_files) {
-        // The file of a queued block is reported only after its verification, so a read has the last word.
+        // The file of a queued block is reported only after its verification, so a read has the
+        // last word.
         if has_file == Some(false)
             && matches!(cx.load_block(me, hash).await, Err(PeerError::Missing))
         {
@@ -78,7 +81,8 @@ async fn release_absent_blocks(
     Ok(())
 }
 
-/// The blocks of which no holder needs this node's file: each has answered, and has no reference or a verified file.
+/// The blocks of which no holder needs this node's file: each has answered, and has no reference or
+/// a verified file.
 pub(super) async fn select_unneeded_blocks(cx: &Cx, hashes: Vec<Hash>) -> Vec<Hash> {
     let mut blocks = hashes.into_iter().map(|hash| (hash, ReleasedBlock::default())).collect();
     ask_holders(cx, &mut blocks).await;
@@ -155,7 +159,8 @@ async fn ask_holder(
     if rows.len() != hashes.len() {
         return Err(PeerError::Malformed);
     }
-    // Ask only about the blocks that the holder needs. A bad sector in one of its unneeded files would fail the whole question.
+    // Ask only about the blocks that the holder needs. A bad sector in one of its unneeded files
+    // would fail the whole question.
     let mut needed = Vec::new();
     for (hash, count) in hashes.iter().zip(rows) {
         let count: Option<BlockCountRow> = table::decode_optional(Table::BlockCount, count)?;
@@ -198,7 +203,8 @@ async fn verify_at_holders(cx: &Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) 
 
 /// The blocks of which a holder has no sound file. The holder then fetches them.
 ///
-/// The blocks are first queued for a fetch there, because a node of any release verifies a queued block before it reports its file.
+/// The blocks are first queued for a fetch there, because a node of any release verifies a queued
+/// block before it reports its file.
 async fn list_unsound(cx: &Cx, node: NodeId, hashes: &[Hash]) -> Result<Vec<Hash>, PeerError> {
     let due = cx.own_time().date();
     let ops =

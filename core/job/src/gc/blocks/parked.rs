@@ -1,12 +1,15 @@
-//! Decides which parked and trashed blocks are deleted: those whose time is over, and as many others as a tight disk needs.
+//! Decides which parked and trashed blocks are deleted: those whose time is over, and as many
+//! others as a tight disk needs.
 //!
-//! A block that only daily snapshots hold is *parked* at the far end of the queue, in the order of the deletions. The blocks of
-//! an ended hold are the oldest, so they are in front. A tight disk takes further blocks from the front, which is called a
-//! *yield*. So a yield costs a few old objects as a whole, and not a few blocks of every object. The range of the trash
-//! works in the same way.
+//! A block that only daily snapshots hold is *parked* at the far end of the queue, in the order of
+//! the deletions. The blocks of an ended hold are the oldest, so they are in front. A tight disk
+//! takes further blocks from the front, which is called a *yield*. So a yield costs a few old
+//! objects as a whole, and not a few blocks of every object. The range of the trash works in the
+//! same way.
 //!
-//! **Invariant:** a yield ends only extended holds, after their last block. Before a block yields, each hold on the block records the time of the block's
-//! deletion in `shortened_until`, and the status then promises only later deletions.
+//! **Invariant:** a yield ends only extended holds, after their last block. Before a block yields,
+//! each hold on the block records the time of the block's deletion in `shortened_until`, and the
+//! status then promises only later deletions.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -40,7 +43,8 @@ use crate::{
 /// The blocks that are measured together. A yield exceeds the shortage by less than one such group.
 const GROUP_LEN: usize = 16;
 
-/// The wait of a block whose deletion has met a damaged row. A repair may replace the row meanwhile.
+/// The wait of a block whose deletion has met a damaged row. A repair may replace the row
+/// meanwhile.
 const DAMAGED_RETRY_DELAY: Duration = Duration::from_hours(1);
 
 /// The blocks that may yield, in the order in which a tight disk takes them.
@@ -64,24 +68,29 @@ impl Tier {
 /// What happens to the entry at the front of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// The block is gone, or has references again, so only its entry is removed. Its next deletion queues a new entry.
+    /// The block is gone, or has references again, so only its entry is removed. Its next deletion
+    /// queues a new entry.
     Forget,
-    /// The entry does not match the block's count, so the block is judged again after the delay of a deletion. Either the
-    /// block was deleted a second time, or a repair has rebuilt its count, and then the block has no other entry.
+    /// The entry does not match the block's count, so the block is judged again after the delay of
+    /// a deletion. Either the block was deleted a second time, or a repair has rebuilt its count,
+    /// and then the block has no other entry.
     Delay,
     /// A hold that never yields keeps the block until this time.
     WaitUntil(Timestamp),
-    /// The block belongs in the other range, so it is judged again at once. For example, its snapshot has failed.
+    /// The block belongs in the other range, so it is judged again at once. For example, its
+    /// snapshot has failed.
     Move,
     /// Nothing keeps the block any more, so the block is deleted.
     Release,
     /// A daily hold or the trash keeps the block, but its room is needed, so the block is deleted.
     Yield,
-    /// A daily hold or the trash keeps the block. The blocks behind it were deleted later, so they stay too.
+    /// A daily hold or the trash keeps the block. The blocks behind it were deleted later, so they
+    /// stay too.
     Stop,
 }
 
-/// `may_yield` says that the block's tier must free more room than the blocks in front of this one do.
+/// `may_yield` says that the block's tier must free more room than the blocks in front of this one
+/// do.
 fn judge_entry(
     range: WaitingRange,
     row_key: &[u8],
@@ -114,16 +123,19 @@ fn judge_entry(
 
 /// Deletes the parked and trashed blocks that need not stay.
 ///
-/// Call only after the queue has parked all blocks that are due. Blocks that become due together are parked in the order of
-/// their hashes, so a yield in between would take blocks of many objects.
+/// Call only after the queue has parked all blocks that are due. Blocks that become due together
+/// are parked in the order of their hashes, so a yield in between would take blocks of many
+/// objects.
 pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
-    // The shortage never rises during a run. Otherwise a later tier could yield before an earlier one.
+    // The shortage never rises during a run. Otherwise a later tier could yield before an earlier
+    // one.
     let mut shortage = read_shortage(cx).await;
     let mut outcome = free_tier(cx, Tier::Extended, &mut shortage).await?;
     if shortage > 0 && end_extended_hold(cx).await? {
         let is_refusing = cx.ask(control::MeasureShortage).await.refusing_for.is_some();
         if !is_refusing {
-            // The size of the snapshot's file is unknown. It counts as enough until the disks were measured again.
+            // The size of the snapshot's file is unknown. It counts as enough until the disks were
+            // measured again.
             cx.ask(control::ReportFreed(shortage)).await;
             shortage = 0;
         }
@@ -136,13 +148,14 @@ pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
     Ok(outcome)
 }
 
-/// Deletes blocks from the front of the tier's range, until the first block that may stay. Lowers `shortage` to the bytes
-/// that the next tier must free.
+/// Deletes blocks from the front of the tier's range, until the first block that may stay. Lowers
+/// `shortage` to the bytes that the next tier must free.
 async fn free_tier(cx: &Cx, tier: Tier, shortage: &mut u64) -> Result<JobOutcome, PeerError> {
     let slice = TimeSlice::begin(cx);
     let mut outcome = JobOutcome::Done;
     let mut has_found_entries = false;
-    // The queue runs each second, and usually the first block stays. So the first page has only one row.
+    // The queue runs each second, and usually the first block stays. So the first page has only one
+    // row.
     let mut pager = Pager::local(cx, Table::Queue, tier.range().to_rows()).limit(1);
     while let Some(rows) = pager.next_page().await? {
         if rows.is_empty() {
@@ -182,7 +195,8 @@ async fn free_tier(cx: &Cx, tier: Tier, shortage: &mut u64) -> Result<JobOutcome
         }
         pager = pager.limit_at_most(PAGE_ROWS);
     }
-    // The range is empty now, so any bytes that are still counted for it are an error of the estimates.
+    // The range is empty now, so any bytes that are still counted for it are an error of the
+    // estimates.
     if tier == Tier::Trashed {
         trashed::clear_bytes(cx).await?;
     } else if has_found_entries {
@@ -234,7 +248,8 @@ fn decode_page(rows: Rows, now: OwnTime) -> ParkedPage {
 struct Departure {
     entry: ReapEntry,
     count: BlockCountRow,
-    /// The size of its file. A parked block is measured only if it is deleted for room, and has 0 otherwise.
+    /// The size of its file. A parked block is measured only if it is deleted for room, and has 0
+    /// otherwise.
     bytes: u64,
 }
 
@@ -252,7 +267,8 @@ struct Plan {
     has_stopped: bool,
 }
 
-/// Judges the entries in their order. The blocks of the tier yield until the deletions add up to `bytes_needed`.
+/// Judges the entries in their order. The blocks of the tier yield until the deletions add up to
+/// `bytes_needed`.
 async fn plan_page(
     cx: &Cx,
     gate: &BlockGate,
@@ -356,7 +372,8 @@ async fn carry_out(cx: &Cx, gate: &BlockGate, plan: Plan) -> Result<(), PeerErro
         }
     }
     if bytes_freed > 0 {
-        // The disks are measured only every ten seconds. Without the report, the next run would free the same bytes again.
+        // The disks are measured only every ten seconds. Without the report, the next run would
+        // free the same bytes again.
         cx.ask(control::ReportFreed(bytes_freed)).await;
     }
     let retry_at = cx.own_time().after(DAMAGED_RETRY_DELAY);
@@ -406,8 +423,8 @@ async fn shorten_holds(
     Ok(())
 }
 
-/// Sets the estimated bytes of each daily hold to 0, once no block is parked. The estimates would otherwise keep counting the
-/// blocks that have got references again.
+/// Sets the estimated bytes of each daily hold to 0, once no block is parked. The estimates would
+/// otherwise keep counting the blocks that have got references again.
 async fn clear_estimates(cx: &Cx) -> Result<(), PeerError> {
     for hold in list_daily_holds(cx).await? {
         if hold.daily().bytes > 0 {

@@ -1,7 +1,7 @@
 //! Decides which files are orphans, sets them aside, and deletes them for the operator.
 //!
-//! Files that are set aside come back when their block is needed (`block::orphans` in the store). No quarantine ends by itself:
-//! only the operator's repair deletes these files.
+//! Files that are set aside come back when their block is needed (`block::orphans` in the store).
+//! No quarantine ends by itself: only the operator's repair deletes these files.
 use std::time::Duration;
 
 use mews_base::id::Hash;
@@ -20,7 +20,8 @@ use crate::{
     pass::FilePass,
 };
 
-/// How long orphans are set aside at least: time to notice a wrong database, and to restore the right one.
+/// How long orphans are set aside at least: time to notice a wrong database, and to restore the
+/// right one.
 const QUARANTINE_MIN: Duration = Duration::from_hours(7 * 24);
 
 /// The size of the quarantined files, as of the last search or deletion.
@@ -76,10 +77,12 @@ pub(crate) async fn scan_page(
     Ok(page)
 }
 
-/// Deletes those of the expired orphans that no holder needs, and returns their number. Returns `None` while a node is still
-/// restoring references, because a list on that node may name one of the blocks.
+/// Deletes those of the expired orphans that no holder needs, and returns their number. Returns
+/// `None` while a node is still restoring references, because a list on that node may name one of
+/// the blocks.
 ///
-/// Get the permit first: the publication or hand-over that ends a doubt requests another restoration.
+/// Get the permit first: the publication or hand-over that ends a doubt requests another
+/// restoration.
 pub(crate) async fn delete_unneeded(
     cx: &Cx,
     permit: Permit,
@@ -131,8 +134,8 @@ async fn sum_file_sizes(
     Ok(bytes)
 }
 
-/// The blocks of the page that no row counts, and that wait for no unlink. The chore checks again at a moment when nobody
-/// can be storing the block.
+/// The blocks of the page that no row counts, and that wait for no unlink. The chore checks again
+/// at a moment when nobody can be storing the block.
 async fn find_unreferenced(cx: &Cx, page: &[Hash]) -> Result<Vec<Hash>, PeerError> {
     let keys = page.iter().flat_map(|block| {
         [(Table::BlockCount, key::block_count(*block)), (Table::Meta, key::pending_unlink(*block))]
@@ -156,8 +159,8 @@ pub(crate) async fn run_orphan_chore(
         // This permit only sets files aside, so no jump of the clock may make one count as expired.
         Duration::MAX
     } else {
-        // A snapshot that is newer than the database in use may refer to the block, and may be restored until its hold
-        // ends.
+        // A snapshot that is newer than the database in use may refer to the block, and may be
+        // restored until its hold ends.
         QUARANTINE_MIN.max(cx.view().config.tuning.snapshot_hold)
     };
     let report =

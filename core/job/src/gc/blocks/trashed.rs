@@ -1,7 +1,7 @@
 //! The blocks of the trash: how long they stay, and how much space they take.
 //!
-//! No hold covers a block that was written and deleted between two snapshots. Such a block waits in the *trashed* range of
-//! the queue, from which the module `parked` deletes it.
+//! No hold covers a block that was written and deleted between two snapshots. Such a block waits in
+//! the *trashed* range of the queue, from which the module `parked` deletes it.
 //!
 //! **Invariant:** before a block is evicted, the `TrashLedger` records the time of its deletion.
 
@@ -43,7 +43,8 @@ const BUDGET_DIVISOR: u64 = 3;
 /// Decides which deletions the trash still keeps.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TrashWindow {
-    /// The trash takes further blocks. A missing switch, as after a restore, is no reason to delete the present ones.
+    /// The trash takes further blocks. A missing switch, as after a restore, is no reason to delete
+    /// the present ones.
     pub(super) is_open: bool,
     duration: Duration,
     /// `None` while the clocks or data are in doubt. Nothing expires then.
@@ -62,8 +63,8 @@ impl TrashWindow {
         Ok(Some(Self { is_open, duration, expiry_time, corrected_time }))
     }
 
-    /// `snapshot_at` is the time of the last daily snapshot before the deletion, while its hold lasts. Epochs find that
-    /// snapshot, so it bounds a date from a wrong clock.
+    /// `snapshot_at` is the time of the last daily snapshot before the deletion, while its hold
+    /// lasts. Epochs find that snapshot, so it bounds a date from a wrong clock.
     pub(super) fn keeps(self, deleted_at: Timestamp, snapshot_at: Option<Timestamp>) -> bool {
         if self.expiry_time.is_none() {
             return true;
@@ -84,8 +85,8 @@ impl TrashWindow {
 /// The size of the trashed range, and its gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TrashLedger {
-    /// The bytes of the files, by the epoch of their deletion. A lost file or a crash falsifies one sum, and that error
-    /// leaves with its epoch.
+    /// The bytes of the files, by the epoch of their deletion. A lost file or a crash falsifies one
+    /// sum, and that error leaves with its epoch.
     #[serde(rename = "b")]
     bytes: BTreeMap<u64, u64>,
     /// Deletions up to this time may have lost their blocks for room.
@@ -172,7 +173,8 @@ pub(super) async fn clear_bytes(cx: &Cx) -> Result<(), PeerError> {
     LEDGER_ROW.save(cx, &ledger).await
 }
 
-/// Replaces a damaged ledger by a gap. The present blocks then count for no budget, until they expire.
+/// Replaces a damaged ledger by a gap. The present blocks then count for no budget, until they
+/// expire.
 pub(crate) async fn replace_damaged_ledger(cx: &Cx) -> Result<(), PeerError> {
     let ops = vec![TrashLedger::load(cx).await?.set_op()];
     // A refusal is no error: it means that the job `queue` has already replaced the row.
@@ -180,7 +182,8 @@ pub(crate) async fn replace_damaged_ledger(cx: &Cx) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// Ends a gap that a clock has dated in the future. Otherwise each undo would report the gap until that date.
+/// Ends a gap that a clock has dated in the future. Otherwise each undo would report the gap until
+/// that date.
 pub(super) async fn correct_gap(cx: &Cx) -> Result<(), PeerError> {
     let mut ledger = TrashLedger::load(cx).await?;
     let now = cx.view().corrected_time(cx.now());
@@ -213,7 +216,8 @@ pub(super) async fn read_excess(cx: &Cx) -> Result<u64, PeerError> {
     Ok(bytes.saturating_sub(budget))
 }
 
-/// The time up to which deletions may have lost blocks on this node for room, in the trash or under a daily hold.
+/// The time up to which deletions may have lost blocks on this node for room, in the trash or under
+/// a daily hold.
 pub async fn read_evicted_until(cx: &Cx) -> Result<Option<Timestamp>, PeerError> {
     let mut until = TrashLedger::load(cx).await?.evicted_until;
     for hold in list_daily_holds(cx).await? {

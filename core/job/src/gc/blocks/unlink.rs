@@ -1,5 +1,5 @@
-//! Reaps blocks, and unlinks their files. A row leads to each file until it is gone, so the unlink is repeated after a crash,
-//! and after a disk was away or has failed.
+//! Reaps blocks, and unlinks their files. A row leads to each file until it is gone, so the unlink
+//! is repeated after a crash, and after a disk was away or has failed.
 
 use mews_base::id::Hash;
 use mews_cluster::{
@@ -29,7 +29,8 @@ pub(crate) const RETRY_PASS: &str = "unlinks";
 /// The entry of a block in the queue: the key of its row, and the block.
 pub(crate) type ReapEntry = (Vec<u8>, Hash);
 
-/// The result of [`reap_entries`]. A block that is in use again, or that a lagging site keeps, is in neither list.
+/// The result of [`reap_entries`]. A block that is in use again, or that a lagging site keeps, is
+/// in neither list.
 #[derive(Default)]
 pub(crate) struct Reaped {
     pub(crate) deleted: Vec<Hash>,
@@ -119,7 +120,8 @@ pub(crate) async fn retry_pending(cx: &Cx) -> Result<JobOutcome, PeerError> {
     pass.end_slice(pager.next, JobOutcome::Done).await
 }
 
-/// Unlinks the files of reaped blocks. A block whose unlink fails keeps its row, so that [`retry_pending`] finds it.
+/// Unlinks the files of reaped blocks. A block whose unlink fails keeps its row, so that
+/// [`retry_pending`] finds it.
 async fn unlink_files(cx: &Cx, blocks: Vec<Hash>) -> Result<(), PeerError> {
     if blocks.is_empty() {
         return Ok(());

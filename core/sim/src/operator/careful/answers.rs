@@ -70,7 +70,8 @@ impl CarefulOperator<'_> {
         contact.is_some_and(|it| !matches!(self.machines[it], Machine::Running | Machine::Off))
     }
 
-    /// Does what the step of a problem with lines or disks says. Returns whether there was anything to do.
+    /// Does what the step of a problem with lines or disks says. Returns whether there was anything
+    /// to do.
     fn remove_cause(&mut self, problem: &ProblemResp) -> Result<bool, String> {
         // A new node cannot reach the others.
         if problem.code == code::NO_LAYOUT.name && !self.is_whole() {
@@ -130,8 +131,8 @@ impl CarefulOperator<'_> {
         Ok(Answer::Choose(self.operator.rng.pick(&answers)))
     }
 
-    /// No node relays between the sides of a fork, so a node behind NAT may only see that a member is down. As the manual
-    /// says, the operator then goes to the machine that runs all the same.
+    /// No node relays between the sides of a fork, so a node behind NAT may only see that a member
+    /// is down. As the manual says, the operator then goes to the machine that runs all the same.
     fn visit_running_absentee(&mut self, problem: &ProblemResp) {
         let subject = problem.subject.node.as_ref().and_then(|id| self.find_machine(id));
         let Some(subject) = subject else { return };

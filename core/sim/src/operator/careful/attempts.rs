@@ -67,7 +67,8 @@ fn has_changed(planned: &Situation, sent: &Situation, answered: &Situation) -> b
 }
 
 impl CarefulOperator<'_> {
-    /// A node may refuse a step just before the status says to wait. After that wait, the same step is new advice.
+    /// A node may refuse a step just before the status says to wait. After that wait, the same step
+    /// is new advice.
     pub(super) fn forget_explained_refusal(&mut self, problem: &ProblemResp) {
         let wait = problem.remedy.as_ref().filter(|remedy| remedy.kind == RemedyKind::Wait);
         let Some(wait) = wait else { return };
@@ -78,7 +79,8 @@ impl CarefulOperator<'_> {
         });
     }
 
-    /// Rival bans separate two hosts as a cut does, so an answer at one host cannot reach the other.
+    /// Rival bans separate two hosts as a cut does, so an answer at one host cannot reach the
+    /// other.
     fn have_rival_bans(&self, host: usize, other: usize) -> bool {
         let hosts = &self.operator.stress.cluster.hosts;
         let keyrings = hosts[host].keyring().zip(hosts[other].keyring());
@@ -86,7 +88,8 @@ impl CarefulOperator<'_> {
             .is_some_and(|(ours, theirs)| ours.lacks_ban_of(theirs) && theirs.lacks_ban_of(ours))
     }
 
-    /// Whether the operator still waits for the effect of an answer to this problem. Fails if the choice has had its time.
+    /// Whether the operator still waits for the effect of an answer to this problem. Fails if the
+    /// choice has had its time.
     pub(super) fn has_just_tried(
         &mut self,
         host: usize,
@@ -102,9 +105,11 @@ impl CarefulOperator<'_> {
         if self.attempts.iter().any(|it| is_same(it) && now.since(it.at) < GRACE_TIME) {
             return Ok(true);
         }
-        // A node finds its missing blocks one by one, and a deletion covers only those that it has found.
+        // A node finds its missing blocks one by one, and a deletion covers only those that it has
+        // found.
         let failed_blocks = self.list_failed_blocks(choice)?;
-        // The hand-over after a restoration holds further old rows back for a question of their own.
+        // The hand-over after a restoration holds further old rows back for a question of their
+        // own.
         let held_rows = self.list_held_rows(choice)?;
         // The plan says that each check reports the remaining unreadable objects again.
         let is_checked_again = problem.code == code::UNREADABLE_OBJECTS.name;
@@ -263,7 +268,8 @@ impl CarefulOperator<'_> {
             }
             Err(refused) if refused.refusal == Some(Refusal::Outdated) => return Ok(()),
             Err(_) if !self.operator.list_running().contains(&host) => return Ok(()),
-            // A node that has just started is busy for a moment. The step must work once the cluster is quiet.
+            // A node that has just started is busy for a moment. The step must work once the
+            // cluster is quiet.
             Err(_) if !self.is_quiet() => return self.operator.wait(NOTICE_TIME),
             Err(_) if was_early || self.awaits_admission(host) => {
                 return self.operator.wait(NOTICE_TIME);
@@ -289,7 +295,8 @@ impl CarefulOperator<'_> {
         Ok(())
     }
 
-    /// Sometimes lets things happen between a plan and its action. Returns whether the operator goes on.
+    /// Sometimes lets things happen between a plan and its action. Returns whether the operator
+    /// goes on.
     fn hesitate(&mut self) -> Result<bool, String> {
         match self.operator.rng.below(12) {
             0 => return Ok(false),
@@ -361,7 +368,8 @@ impl CarefulOperator<'_> {
         }
     }
 
-    /// A machine that was installed anew stands where it stood, so it must get the zone of its earlier node.
+    /// A machine that was installed anew stands where it stood, so it must get the zone of its
+    /// earlier node.
     fn check_inherited_zone(
         &self,
         host: usize,
@@ -395,7 +403,8 @@ impl CarefulOperator<'_> {
         })
     }
 
-    /// Putting a returned node to use, or new ones beside a single copy, is a wish for the copies that the choice names.
+    /// Putting a returned node to use, or new ones beside a single copy, is a wish for the copies
+    /// that the choice names.
     fn note_raised_copies(
         &mut self,
         host: usize,

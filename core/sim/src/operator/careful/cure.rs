@@ -46,7 +46,8 @@ pub(super) fn describe_problem(host: usize, problem: &ProblemResp) -> String {
 }
 
 impl CarefulOperator<'_> {
-    /// Goes on until no node has a problem, all machines are back, and the disks have the wanted copies.
+    /// Goes on until no node has a problem, all machines are back, and the disks have the wanted
+    /// copies.
     pub(super) fn cure(&mut self) -> Result<(), String> {
         let mut steps = 0;
         let mut idle_time = Duration::ZERO;
@@ -91,8 +92,9 @@ impl CarefulOperator<'_> {
         }
     }
 
-    /// Looks again after two minutes, until nothing has happened to the machines since. A node that has just started has yet
-    /// to look at its disks and for rows that only it has, and the nodes have yet to notice that a relay was switched off.
+    /// Looks again after two minutes, until nothing has happened to the machines since. A node that
+    /// has just started has yet to look at its disks and for rows that only it has, and the nodes
+    /// have yet to notice that a relay was switched off.
     pub(super) fn cure_until_calm(&mut self) -> Result<(), String> {
         for _ in 0..LOOKS_MAX {
             let began = self.now();
@@ -217,7 +219,8 @@ impl CarefulOperator<'_> {
         Ok(self.check_wish().err().map(|lack| format!("no node has a problem, but {lack}")))
     }
 
-    /// Erases all machines that the status allows to switch off, or one that a ban has locked out. That excuses no loss.
+    /// Erases all machines that the status allows to switch off, or one that a ban has locked out.
+    /// That excuses no loss.
     fn take_away_machine(&mut self, status: &GetClusterStatusResponse) -> Result<bool, String> {
         let running = self.operator.list_running();
         if let Some(host) = running.into_iter().find(|host| self.is_locked_out(*host)) {
@@ -253,7 +256,8 @@ impl CarefulOperator<'_> {
             .map(|()| true)
     }
 
-    /// A node that has joined after a ban knows that ban. A host that is cut off does not list the node yet, which locks out nobody.
+    /// A node that has joined after a ban knows that ban. A host that is cut off does not list the
+    /// node yet, which locks out nobody.
     fn is_locked_out(&self, host: usize) -> bool {
         let hosts = &self.operator.stress.cluster.hosts;
         let node = hosts[host].node;

@@ -32,7 +32,8 @@ pub(super) struct Invitation {
     predecessor: Option<NodeId>,
     /// A mishap or a ban has happened since it was shown, so the join may fail.
     pub is_doubtful: bool,
-    /// The bans that the inviting node knew. An earlier ban ends the invitation when it reaches that node.
+    /// The bans that the inviting node knew. An earlier ban ends the invitation when it reaches
+    /// that node.
     banned: BTreeSet<NodeId>,
     /// The zones that have their copies, if the answer has asked for a machine in another one.
     filled_zones: Vec<String>,
@@ -168,7 +169,8 @@ impl CarefulOperator<'_> {
             answer = answer.or_else(|_| self.request_role(host, &progress));
         }
         if answer.is_err() && (began_in_split || self.is_split(inviter)) {
-            // A node that has not yet noticed a failure takes a minute to accept that the failed node is gone.
+            // A node that has not yet noticed a failure takes a minute to accept that the failed
+            // node is gone.
             self.operator.wait(MINUTE)?;
             answer = self.request_role(host, &progress);
         }
@@ -188,7 +190,8 @@ impl CarefulOperator<'_> {
         cluster.hosts[host].status(&cluster.world).is_some_and(|status| status.fork.is_some())
     }
 
-    /// One that has been used before, or a new one. It stands at its predecessor's site, on the inviter's side of a cut.
+    /// One that has been used before, or a new one. It stands at its predecessor's site, on the
+    /// inviter's side of a cut.
     fn choose_new_machine(&mut self, inviter: usize, predecessor: Option<NodeId>) -> usize {
         let net = &self.operator.stress.cluster.net;
         let running = predecessor.and_then(|node| self.find_machine(&node.to_string()));

@@ -177,7 +177,8 @@ impl CarefulOperator<'_> {
         self.note_disturbance();
     }
 
-    /// Starts a machine, or mends the lines between it and another one. Returns whether there was anything to do.
+    /// Starts a machine, or mends the lines between it and another one. Returns whether there was
+    /// anything to do.
     pub(super) fn bring_back(&mut self, host: usize, to: usize) -> Result<bool, String> {
         if self.machines[host] == Machine::Off {
             self.operator.record(&format!("switches host {host} on"));

@@ -175,7 +175,8 @@ impl CarefulOperator<'_> {
         others
     }
 
-    /// Up to this many running hosts. A storage node that knows the bucket always remains: without any, only a backup helps.
+    /// Up to this many running hosts. A storage node that knows the bucket always remains: without
+    /// any, only a backup helps.
     fn pick_victims(&mut self, count: usize) -> Vec<usize> {
         let has_row = |rows: &dyn Snapshot, table| rows.cursor(table, &[], None)?.advance();
         let mut victims = self.operator.list_running();
@@ -247,7 +248,8 @@ impl CarefulOperator<'_> {
         self.excuse_destroyed(&before)
     }
 
-    /// Only nodes with a complete configuration file connect by themselves. A ban ends the common secret.
+    /// Only nodes with a complete configuration file connect by themselves. A ban ends the common
+    /// secret.
     fn reinstall(&mut self) -> Result<(), String> {
         if self.day.joins.is_some() || !self.stolen.is_empty() {
             return self.destroy(1);
@@ -267,7 +269,8 @@ impl CarefulOperator<'_> {
         Ok(())
     }
 
-    /// A ban locks out the nodes that a recovery has wrongly called lost, as its plan says. So a run has only one of both.
+    /// A ban locks out the nodes that a recovery has wrongly called lost, as its plan says. So a
+    /// run has only one of both.
     fn steal(&mut self) -> Result<(), String> {
         if self.may_have_forked {
             return Ok(());

@@ -1,9 +1,9 @@
-//! An operator who only follows remedies, answers truthfully about machines, and plugs in what the remedies ask for.
-//! Each decision rests on the types in the status, never on its words.
+//! An operator who only follows remedies, answers truthfully about machines, and plugs in what the
+//! remedies ask for. Each decision rests on the types in the status, never on its words.
 //!
-//! **The property:** after any mishaps, a bounded number of steps leads to the wanted copies and zones, and no problem.
-//! Nothing is lost that was not named first. No step reports success and is then advised again. On the way, the operator
-//! tries out what the status promises (`promises`).
+//! **The property:** after any mishaps, a bounded number of steps leads to the wanted copies and
+//! zones, and no problem. Nothing is lost that was not named first. No step reports success and is
+//! then advised again. On the way, the operator tries out what the status promises (`promises`).
 
 mod answers;
 mod attempts;
@@ -36,8 +36,8 @@ const GROWN_COPIES: u16 = 3;
 /// What happens to the careful operator.
 #[derive(Clone, Debug)]
 pub struct BadDay {
-    /// The nodes that join a store from `mewsd quickstart`. `None` if the nodes have a common secret, and the first layout
-    /// is made by hand.
+    /// The nodes that join a store from `mewsd quickstart`. `None` if the nodes have a common
+    /// secret, and the first layout is made by hand.
     pub joins: Option<usize>,
     pub has_primary_zone: bool,
     /// Whether the operator runs all remedies at one node, as long as that exists.

@@ -81,7 +81,8 @@ impl CarefulOperator<'_> {
         }
     }
 
-    /// Repeats each probe at its host until it is served, as a client would. Returns one that still fails after a minute.
+    /// Repeats each probe at its host until it is served, as a client would. Returns one that still
+    /// fails after a minute.
     pub(super) fn find_lasting_failure(
         &mut self,
         probes: Vec<(usize, Probe)>,

@@ -1,4 +1,5 @@
-//! Tries out what the status says. It reads only the answers of the Admin API, and never calls the code behind them.
+//! Tries out what the status says. It reads only the answers of the Admin API, and never calls the
+//! code behind them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -91,7 +92,8 @@ impl CarefulOperator<'_> {
         Some(health)
     }
 
-    /// Property A. Usually tries one of the failures that a node says the cluster survives, and sometimes all.
+    /// Property A. Usually tries one of the failures that a node says the cluster survives, and
+    /// sometimes all.
     pub(super) fn try_promises(&mut self) -> Result<(), String> {
         // The trial's own writes would fill a small disk.
         if !self.is_quiet() || !self.small_disks.is_empty() {
@@ -123,7 +125,8 @@ impl CarefulOperator<'_> {
         }
     }
 
-    /// The running nodes, with or without a role, and the zones with several nodes, that `survival` does not name.
+    /// The running nodes, with or without a role, and the zones with several nodes, that `survival`
+    /// does not name.
     fn list_dispensable(
         &mut self,
         host: usize,
@@ -199,7 +202,8 @@ impl CarefulOperator<'_> {
         unit.hosts.iter().try_for_each(|host| self.switch_on(*host))
     }
 
-    /// Returns whether the host names the same weak points again, once the cluster has recovered from a trial.
+    /// Returns whether the host names the same weak points again, once the cluster has recovered
+    /// from a trial.
     fn wait_for_same_promise(&mut self, host: usize, old: &SurvivalResp) -> Result<bool, String> {
         let list_weak_points = |it: &SurvivalResp| {
             format!("{:?}", (&it.cut_off_nodes, &it.needed_for_objects, &it.needed_for_buckets))
@@ -212,7 +216,8 @@ impl CarefulOperator<'_> {
             }
         }
         let problems = self.read_problems(host)?.map_or_default(|status| status.problems);
-        // A node looks for such rows up to five minutes after a change. They are from the bad day, not from the trial.
+        // A node looks for such rows up to five minutes after a change. They are from the bad day,
+        // not from the trial.
         if !problems.is_empty() && problems.iter().all(|it| it.code == code::HELD_ROWS.name) {
             self.has_late_question = true;
             return Ok(false);
@@ -222,7 +227,8 @@ impl CarefulOperator<'_> {
         Err(format!("{IS_SILENT}: host {host} does not become healthy after a restart: {problems}"))
     }
 
-    /// Property B. A request that fails for a minute has a problem as its cause, whose remedy is not to wait in vain.
+    /// Property B. A request that fails for a minute has a problem as its cause, whose remedy is
+    /// not to wait in vain.
     pub(super) fn check_failures_are_named(&mut self) -> Result<(), String> {
         let Some(host) = self.pick_serving() else { return Ok(()) };
         let mut reads = self.choose_reads(SAMPLED_READS);
@@ -277,8 +283,8 @@ impl CarefulOperator<'_> {
         let mut probes = self.choose_reads(SAMPLED_READS);
         // A nearly full disk refuses a later write, with or without the step.
         if self.small_disks.iter().all(|host| !self.has_room_for_block(*host)) {
-            // The write after the step replaces a recent object, which needs more replicas during a layout change. So the
-            // write before the step must do the same.
+            // The write after the step replaces a recent object, which needs more replicas during a
+            // layout change. So the write before the step must do the same.
             let write = self.choose_write();
             if self.send_probe(host, &write) == Outcome::Served {
                 probes.push(write);
@@ -288,7 +294,8 @@ impl CarefulOperator<'_> {
         Baseline(probes.into_iter().map(|probe| (host, probe)).collect())
     }
 
-    /// Property C. Mews refuses a voluntary change that would stop requests, so no plan excuses one.
+    /// Property C. Mews refuses a voluntary change that would stop requests, so no plan excuses
+    /// one.
     pub(super) fn check_no_harm(&mut self, before: Baseline, step: &str) -> Result<(), String> {
         let Baseline(probes) = before;
         if probes.is_empty() {
@@ -320,7 +327,8 @@ impl CarefulOperator<'_> {
         self.check_silence(&expected)
     }
 
-    /// The same after the cure. The monthly repair finds the lost objects that the operator has not deleted.
+    /// The same after the cure. The monthly repair finds the lost objects that the operator has not
+    /// deleted.
     pub(super) fn check_cured_cluster_is_silent(&mut self) -> Result<(), String> {
         let of_lost_objects =
             [code::FAILED_BLOCKS, code::UNREACHABLE_BLOCKS, code::UNREADABLE_OBJECTS];

@@ -30,7 +30,8 @@ pub(super) enum Readability {
 }
 
 impl CarefulOperator<'_> {
-    /// Checks that all members have one layout, and that its nodes have the wanted copies on their disks, in the wanted zones.
+    /// Checks that all members have one layout, and that its nodes have the wanted copies on their
+    /// disks, in the wanted zones.
     pub(super) fn check_wish(&mut self) -> Result<(), String> {
         let layout = self.find_common_layout()?;
         let copies = layout.parameters.replication;
@@ -167,7 +168,8 @@ impl CarefulOperator<'_> {
         Err(format!("{CONVERGES_AFTER_REMEDIES}: rows are held again and again"))
     }
 
-    /// A general warning covers only the objects of which no trace is left. `mews lost` must name each of the others.
+    /// A general warning covers only the objects of which no trace is left. `mews lost` must name
+    /// each of the others.
     fn check_unreadable_are_listed(&mut self) -> Result<Readability, String> {
         let host = *self.operator.list_serving().first().ok_or("no host serves clients")?;
         let mut unreadable = self.operator.ledger.list_excused();

@@ -1,4 +1,5 @@
-//! The operator's own record of the copies and zones that the cluster must keep. No loss changes it.
+//! The operator's own record of the copies and zones that the cluster must keep. No loss changes
+//! it.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -75,8 +76,9 @@ impl CarefulOperator<'_> {
         Ok(())
     }
 
-    /// Call this after a change that the operator has made freely. Only that gives up a zone. `is_staged` if the operator has
-    /// applied the staged changes, which is the only way to spread a single copy.
+    /// Call this after a change that the operator has made freely. Only that gives up a zone.
+    /// `is_staged` if the operator has applied the staged changes, which is the only way to spread
+    /// a single copy.
     pub(super) fn note_free_change(
         &mut self,
         host: usize,

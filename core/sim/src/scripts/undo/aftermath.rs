@@ -67,7 +67,8 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// Only an object from before `until` may return, and only if the undo has reported a gap and named the object.
+    /// Only an object from before `until` may return, and only if the undo has reported a gap and
+    /// named the object.
     pub(super) fn judge_later_change(
         &self,
         record: &KeyRecord,

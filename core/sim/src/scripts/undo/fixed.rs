@@ -21,7 +21,8 @@ const MANY_OBJECTS: usize = 2_000;
 /// For the plan and the work together: 500 objects a second.
 const MANY_OBJECTS_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// Four hosts share three copies, so no snapshot has all objects. One command brings them back, and sends no block.
+/// Four hosts share three copies, so no snapshot has all objects. One command brings them back, and
+/// sends no block.
 pub(super) fn undo_with_four_hosts(stress: &mut Stress) -> Result<(), String> {
     let mut story = Story::new(stress);
     story.write_old_objects()?;
@@ -59,7 +60,8 @@ fn is_block_store(effect: &Effect, _: NodeId) -> bool {
     matches!(effect, Effect::At(_, PeerEffect::StoreBlock { .. }))
 }
 
-/// Disks take no time, and each round trip takes 30 ms. So the time of the undo is the same on every machine.
+/// Disks take no time, and each round trip takes 30 ms. So the time of the undo is the same on
+/// every machine.
 pub(super) fn undo_many_objects(stress: &mut Stress) -> Result<(), String> {
     stress.cluster.world.has_exact_timing = true;
     let mut story = Story::new(stress);

@@ -1,4 +1,5 @@
-//! The gaps that an undo reports in the trash. Only a gap excuses a young object, and each gap needs a cause.
+//! The gaps that an undo reports in the trash. Only a gap excuses a young object, and each gap
+//! needs a cause.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,8 @@ use crate::planted::UNDO_HAS_NO_GAP;
 /// Each acknowledged write was on this many nodes. So the gaps of fewer nodes excuse nothing.
 const WRITE_QUORUM: usize = 2;
 
-/// The events of a story that can cost the trash something. Power cuts, absences and resharding cannot.
+/// The events of a story that can cost the trash something. Power cuts, absences and resharding
+/// cannot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum GapCause {
     /// A layout change, or the loss of a node's disks.

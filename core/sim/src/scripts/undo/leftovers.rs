@@ -1,4 +1,5 @@
-//! The end of a run: without holds, no upload, intent, reference, block or row of the trash may be left over.
+//! The end of a run: without holds, no upload, intent, reference, block or row of the trash may be
+//! left over.
 
 use std::time::Duration;
 
@@ -19,10 +20,12 @@ const MONTH: Duration = Duration::from_hours(32 * 24);
 /// The search for orphaned files begins five minutes after a start.
 const STARTUP_WORK_TIME: Duration = Duration::from_secs(400);
 
-/// Tombstones wait for a day. A wrong clock may have dated some a day later, and their collection may queue further ones.
+/// Tombstones wait for a day. A wrong clock may have dated some a day later, and their collection
+/// may queue further ones.
 const QUEUE_DAYS: u32 = 3;
 
-/// After a suspension, the first attempt of due work may find no connection. The next ones follow each minute.
+/// After a suspension, the first attempt of due work may find no connection. The next ones follow
+/// each minute.
 const QUEUE_TIME: Duration = MINUTE.saturating_mul(3);
 
 impl Story<'_> {
@@ -48,7 +51,8 @@ impl Story<'_> {
         self.settle()?;
         self.stress.wait_for_empty_trash()?;
         self.converge()?;
-        // Only such runs may need the operator's repairs, which would hide the leftovers of a plain undo.
+        // Only such runs may need the operator's repairs, which would hide the leftovers of a plain
+        // undo.
         let needs_repairs = self.has_interrupted_write || self.has_moved_rows;
         let set_back_clocks = self.stress.list_set_back_clocks();
         self.restart_hosts(Crash::Kill, if needs_repairs { MONTH } else { LONG_DOWNTIME })?;

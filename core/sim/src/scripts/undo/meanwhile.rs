@@ -34,7 +34,8 @@ struct Write {
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Write(Write),
-    /// A write that waits until the undo has claimed its key. A random moment seldom lies between a claim and its row.
+    /// A write that waits until the undo has claimed its key. A random moment seldom lies between a
+    /// claim and its row.
     RacingWrite(Write),
     Crash,
     /// A crash of the operator's host, soon after the undo has claimed its first key.
@@ -128,7 +129,8 @@ impl Meanwhile {
         }
     }
 
-    /// Sends a request of the operator, and waits for its response. `None` if the connection breaks.
+    /// Sends a request of the operator, and waits for its response. `None` if the connection
+    /// breaks.
     pub(super) fn exchange(
         &mut self,
         story: &mut Story<'_>,
@@ -256,13 +258,15 @@ impl Meanwhile {
     }
 }
 
-/// Drawn every 2 ms. The mean delay after the first claim is about the five round trips that an object takes.
+/// Drawn every 2 ms. The mean delay after the first claim is about the five round trips that an
+/// object takes.
 fn draw_interruption(story: &mut Story<'_>) -> bool {
     let draws = 20 + story.stress.plan.network.far_us / 200;
     is_claimed(story, "") && story.stress.rng.one_in(draws)
 }
 
-/// Whether a host has a claim of a conditional write for a key with this suffix. That only times events; no verdict depends on it.
+/// Whether a host has a claim of a conditional write for a key with this suffix. That only times
+/// events; no verdict depends on it.
 fn is_claimed(story: &Story<'_>, suffix: &str) -> bool {
     let mut hosts = story.stress.cluster.hosts.iter();
     hosts.any(|host| host.peek(|rows| has_claim(rows, suffix.as_bytes())) == Some(true))

@@ -60,7 +60,8 @@ impl Story<'_> {
         self.stress.rng.pick(&[Mishap::LostDisks, Mishap::LostSnapshots])
     }
 
-    /// Lets this time since the accident pass, with up to two mishaps. A member may then be off, or have a tight disk.
+    /// Lets this time since the accident pass, with up to two mishaps. A member may then be off, or
+    /// have a tight disk.
     pub(super) fn suffer_mishaps(&mut self, delay: Duration) -> Result<(), String> {
         let mut mishaps = vec![
             Mishap::PowerCut,
@@ -79,7 +80,8 @@ impl Story<'_> {
             let index = self.stress.rng.index(mishaps.len());
             self.suffer(mishaps.swap_remove(index))?;
         }
-        // Never the first member, which changes the layout, or the last one, which that change may replace.
+        // Never the first member, which changes the layout, or the last one, which that change may
+        // replace.
         let inner = 1 + self.stress.rng.index(self.stress.members.len() - 2);
         let host = self.stress.members[inner];
         let trouble = self.stress.rng.below(6);
@@ -137,7 +139,8 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// The spare host joins, or replaces the last member. Does nothing if it has a role, or the first host is down.
+    /// The spare host joins, or replaces the last member. Does nothing if it has a role, or the
+    /// first host is down.
     pub(super) fn begin_layout_change(&mut self) -> Result<(), String> {
         let stress = &mut *self.stress;
         let spare = stress.cluster.hosts.len() - 1;
@@ -159,7 +162,8 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// A member loses its snapshots and its held blocks. The other two holders still have theirs, so this excuses nothing.
+    /// A member loses its snapshots and its held blocks. The other two holders still have theirs,
+    /// so this excuses nothing.
     fn replace_disks(&mut self) -> Result<(), String> {
         self.has_moved_rows = true;
         self.gap_causes.insert(GapCause::ChangedNodes);

@@ -1,10 +1,12 @@
-//! The checker of `mews undo`. Clients delete and overwrite objects, and the operator undoes that at any node.
+//! The checker of `mews undo`. Clients delete and overwrite objects, and the operator undoes that
+//! at any node.
 //!
-//! **The property:** each object comes back for four days after its deletion, unless the undo reports a gap that has a
-//! cause. Overwritten contents can be brought back in turn, and nobody gets access without a confirmation. With `until`,
-//! deliberate changes after the accident stay.
+//! **The property:** each object comes back for four days after its deletion, unless the undo
+//! reports a gap that has a cause. Overwritten contents can be brought back in turn, and nobody
+//! gets access without a confirmation. With `until`, deliberate changes after the accident stay.
 //!
-//! The verdict rests on S3, the Admin API and the checker's own ledger. A scenario selects a script with `undo =`.
+//! The verdict rests on S3, the Admin API and the checker's own ledger. A scenario selects a script
+//! with `undo =`.
 
 mod aftermath;
 mod attacks;
@@ -99,7 +101,8 @@ fn set_plan(plan: &mut RunPlan, seed: u64, hosts: usize, script: ScriptFn) {
     plan.workload.lifecycle = false;
 }
 
-/// Three to five hosts and a spare. A third of the buckets has versioning, and a third moves to more shards.
+/// Three to five hosts and a spare. A third of the buckets has versioning, and a third moves to
+/// more shards.
 fn draw_plan(plan: &mut RunPlan, seed: u64, script: ScriptFn) {
     let mut rng = Rng::new(seed ^ 0x756e_646f);
     set_plan(plan, seed, 3 + rng.index(3), script);

@@ -38,7 +38,8 @@ use crate::{
 const ATTEMPTS_MAX: u32 = 9;
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 
-/// The tombstone of a key that was deleted on purpose exists for at least this time after the accident.
+/// The tombstone of a key that was deleted on purpose exists for at least this time after the
+/// accident.
 const TOMBSTONE_TIME_MIN: Duration = Duration::from_hours(19);
 
 /// For this time after the accident, a tight disk ends no hold of a snapshot.
@@ -123,7 +124,8 @@ impl Story<'_> {
         Ok(report)
     }
 
-    /// Repeats the command until it has reached each node but the absent one, and names no object as unavailable.
+    /// Repeats the command until it has reached each node but the absent one, and names no object
+    /// as unavailable.
     pub(super) fn repeat_command(
         &mut self,
         meanwhile: &mut Meanwhile,
@@ -330,7 +332,8 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// Each write that an undo has replaced must come back by one of the reversals that the commands have offered.
+    /// Each write that an undo has replaced must come back by one of the reversals that the
+    /// commands have offered.
     fn reverse_overwrites(&mut self) -> Result<(), String> {
         let mut replaced: Vec<usize> = (0..self.ledger.len()).collect();
         replaced.retain(|key| {

@@ -143,7 +143,8 @@ impl Story<'_> {
         TestContent { number: 1_000 + self.content_count, len }
     }
 
-    /// Writes new bytes to a key, with its encryption and these further header fields. Returns the bytes.
+    /// Writes new bytes to a key, with its encryption and these further header fields. Returns the
+    /// bytes.
     pub(super) fn write_object(
         &mut self,
         index: usize,

@@ -26,10 +26,12 @@ use crate::{
 const OLD_KEYS: usize = 24;
 const NEW_KEYS: usize = 2;
 
-/// The accident always deletes this old key, and no client writes it later. So each undo must bring something back.
+/// The accident always deletes this old key, and no client writes it later. So each undo must bring
+/// something back.
 pub(super) const WITNESS: usize = 0;
 
-/// The operator's `since` and `until` are this far from the accident: more than the error of any clock at that time.
+/// The operator's `since` and `until` are this far from the accident: more than the error of any
+/// clock at that time.
 pub(super) const MARGIN: Duration = Duration::from_mins(20);
 
 const ENABLE_ACLS: ClientRequest = ClientRequest::Configure(
@@ -191,7 +193,8 @@ impl<'a> Story<'a> {
         self.pass_until(self.now().after(time))
     }
 
-    /// Skips time, but wakes the hosts for each daily snapshot. A late snapshot would miss tombstones that a real one has.
+    /// Skips time, but wakes the hosts for each daily snapshot. A late snapshot would miss
+    /// tombstones that a real one has.
     pub(super) fn pass_until(&mut self, end: Instant) -> Result<(), String> {
         while self.day_ends_at <= end {
             self.end_day()?;
@@ -271,7 +274,8 @@ impl<'a> Story<'a> {
         Ok(())
     }
 
-    /// Gives some keys another object or other tags, so that the first snapshots have wrong versions.
+    /// Gives some keys another object or other tags, so that the first snapshots have wrong
+    /// versions.
     fn change_old_objects(&mut self) -> Result<(), String> {
         for index in 0..OLD_KEYS {
             match self.stress.rng.below(6) {

@@ -1,4 +1,5 @@
-//! The hard cases of the trash: writes that arrive out of order, a flood of overwrites, and a full metadata disk.
+//! The hard cases of the trash: writes that arrive out of order, a flood of overwrites, and a full
+//! metadata disk.
 
 use mews_core::{
     effect::{Effect, PeerEffect},
@@ -30,7 +31,8 @@ const FLOOD_KEY_LEN: usize = 1000;
 const FLOOD_WRITES: u64 = TRASH_BUDGET / FLOOD_KEY_LEN as u64;
 
 impl Story<'_> {
-    /// Writes a new key twice, and deletes it. One host gets the first write last, yet the second one must come back.
+    /// Writes a new key twice, and deletes it. One host gets the first write last, yet the second
+    /// one must come back.
     pub(super) fn reorder_writes(&mut self) -> Result<(), String> {
         let index = self.ledger.len();
         let key = format!("photos/{index}");

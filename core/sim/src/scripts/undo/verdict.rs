@@ -81,7 +81,8 @@ pub(super) fn judge_key(
             is_back || (record.current.is_none() && (is_named || may_be_unknown))
         }
         Harm::Overwritten(_) => {
-            // Without an earlier row of the key, an overwrite looks like a first write, so it is only counted.
+            // Without an earlier row of the key, an overwrite looks like a first write, so it is
+            // only counted.
             let looks_new =
                 may_lack_row && (is_new_key(record) || circumstances.may_lack_snapshots);
             is_back || (record.has_last_write() && (is_named || looks_new))
@@ -90,7 +91,8 @@ pub(super) fn judge_key(
     if is_allowed { Ok(()) } else { breach(UNDO_RETURNS, "") }
 }
 
-/// After an undo with `overwrite`, each unnamed key that still has the bytes of the accident must be counted in `written`.
+/// After an undo with `overwrite`, each unnamed key that still has the bytes of the accident must
+/// be counted in `written`.
 pub(super) fn judge_unnamed_keys<'a>(
     unnamed: impl Iterator<Item = &'a KeyRecord>,
     written: u64,
@@ -121,7 +123,8 @@ fn is_omission_excused(
         Age::Old | Age::Purged => circumstances.had_tight_disk,
         Age::Young => circumstances.admits_lost_blocks,
     };
-    // An earlier attempt has found the loss, and has brought back the older version that is now in the way.
+    // An earlier attempt has found the loss, and has brought back the older version that is now in
+    // the way.
     let has_fallen_back = [OmissionReason::Occupied, OmissionReason::Changed].contains(reason)
         && record.has_former_object()
         && !record.has_last_object();
@@ -129,7 +132,8 @@ fn is_omission_excused(
     circumstances.excuses_lost_row(record.age) || is_loss_excused(cause, size, may_lack_blocks)
 }
 
-/// A tight disk deletes only blocks. Their loss shows as `unavailable` while a host that may have them is off.
+/// A tight disk deletes only blocks. Their loss shows as `unavailable` while a host that may have
+/// them is off.
 pub(super) fn is_loss_excused(reason: &OmissionReason, size: usize, may_lack_blocks: bool) -> bool {
     let lacks_data = [OmissionReason::Lost, OmissionReason::Unavailable].contains(reason);
     lacks_data && may_lack_blocks && size > INLINE_MAX as usize

@@ -113,8 +113,8 @@ impl CrashHarness {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(search::size(4, 48)))]
 
-    /// Repeats one history with a power failure at each of its steps. The history has restarts and power failures of
-    /// its own.
+    /// Repeats one history with a power failure at each of its steps. The history has restarts and
+    /// power failures of its own.
     #[test]
     #[ignore = "left to .ci/run"]
     fn acknowledged_blocks_survive_a_power_failure_at_any_step(

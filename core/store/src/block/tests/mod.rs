@@ -361,7 +361,8 @@ struct RecordingDisk {
 
 impl RecordingDisk {
     fn record_call(&self, what: &str, paths: &[String]) {
-        // Cuts each component to its first four characters: the rest of hashes and counters does not matter here.
+        // Cuts each component to its first four characters: the rest of hashes and counters does
+        // not matter here.
         let short = |path: &String| {
             path.split('/').map(|part| &part[..part.len().min(4)]).collect::<Vec<_>>().join("/")
         };
@@ -431,8 +432,8 @@ fn record_disk_calls(fsync: DataFsync, groups: &[&[Payload]]) -> Vec<String> {
 #[test]
 fn block_group_shares_syncs_in_crash_safe_order() {
     let log = record_disk_calls(DataFsync::Batch, &[&test_blocks(0..2), &test_blocks(0..1)]);
-    // 93d5… and 812b… are the blocks' hashes. The second group finds its block on disk, and may not rely on earlier
-    // syncs.
+    // 93d5… and 812b… are the blocks' hashes. The second group finds its block on disk, and may not
+    // rely on earlier syncs.
     let expected = "\
 create d/tmp/93d5
 create d/tmp/812b
@@ -463,7 +464,8 @@ fn data_fsync_each_syncs_every_block_and_off_syncs_none() {
 fn failed_sync_fails_all_blocks_and_leaves_no_files() {
     let disk = Arc::new(MemDisk::new());
     let files = open_one_dir(&disk);
-    // Each file is created, and renamed twice around the creation of its folder. Then come the syncs.
+    // Each file is created, and renamed twice around the creation of its folder. Then come the
+    // syncs.
     disk.fail_at_step(disk.steps() + 9, false);
     for result in files.store(&test_blocks(0..2)) {
         assert_matches!(result, Err(PeerError::Disk(_)));

@@ -1,10 +1,11 @@
 //! Copies all that is readable in a damaged database into a new one.
 //!
-//! **Invariant:** the damaged file is only read, and each row that can be reached and has its checksum is in the new
-//! database. That includes the rows that only this node has, such as held and kept ones.
+//! **Invariant:** the damaged file is only read, and each row that can be reached and has its
+//! checksum is in the new database. That includes the rows that only this node has, such as held
+//! and kept ones.
 //!
-//! If rows are lost, the new database is marked as a copy. So its node recovers as after the restore of a snapshot. The
-//! journal still applies to it.
+//! If rows are lost, the new database is marked as a copy. So its node recovers as after the
+//! restore of a snapshot. The journal still applies to it.
 
 mod pages;
 mod rows;
@@ -60,7 +61,8 @@ pub struct SalvageReport {
 pub enum SalvageLoss {
     /// Rows that the other replicas have, too.
     Rows,
-    /// Perhaps also [held rows](crate::table::key::held_row) or [withheld ones](crate::WITHHELD_KEY), which no other node has.
+    /// Perhaps also [held rows](crate::table::key::held_row) or [withheld
+    /// ones](crate::WITHHELD_KEY), which no other node has.
     HeldRows,
 }
 
@@ -73,7 +75,8 @@ impl SalvageLoss {
         }
     }
 
-    /// `None` unless the database is a salvage that has lost rows, and that no start has noticed yet.
+    /// `None` unless the database is a salvage that has lost rows, and that no start has noticed
+    /// yet.
     pub fn read(rows: &dyn Snapshot) -> Result<Option<Self>, StoreError> {
         let marker = rows.get(Table::Meta, COPY_MARKER_KEY)?.and_then(Stored::sound);
         Ok([Self::Rows, Self::HeldRows]
@@ -82,8 +85,8 @@ impl SalvageLoss {
     }
 }
 
-/// Copies the readable rows in `damaged`, which no [`Db`] may have open, into a new database on `fresh`, which must be
-/// empty. The new database is durable and closed afterwards.
+/// Copies the readable rows in `damaged`, which no [`Db`] may have open, into a new database on
+/// `fresh`, which must be empty. The new database is durable and closed afterwards.
 ///
 /// After an error, the contents of `fresh` are of no use.
 pub fn salvage_database(

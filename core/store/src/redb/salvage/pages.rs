@@ -1,7 +1,7 @@
 //! Reads the rows in a damaged file of redb, by its documented file format 3.
 //!
-//! redb itself cannot do that: it may refuse to open the file, writes to it, and cannot step over a damaged page. It also
-//! verifies no page, although each link to a page has that page's checksum.
+//! redb itself cannot do that: it may refuse to open the file, writes to it, and cannot step over a
+//! damaged page. It also verifies no page, although each link to a page has that page's checksum.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,8 @@ const FLIPPED_BITS_MAX: u32 = 16;
 struct Link {
     page: u64,
     checksum: u128,
-    /// Whether it is from an intact page of the last commit. Any other link may lead to a page that was freed long ago.
+    /// Whether it is from an intact page of the last commit. Any other link may lead to a page that
+    /// was freed long ago.
     is_current: bool,
 }
 
@@ -73,7 +74,8 @@ impl KeyBounds<'_> {
     }
 }
 
-/// The range of keys that includes all damaged pages of a table. `None` at either end is the end of the table.
+/// The range of keys that includes all damaged pages of a table. `None` at either end is the end of
+/// the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Gap {
     above: Option<Vec<u8>>,
@@ -120,7 +122,8 @@ impl<'a> PageReader<'a> {
 
     /// The tables of the last durable commit, by name. One that is missing is unreadable.
     ///
-    /// Each commit writes the list of tables and some roots anew, so those of the commit before may make up for them.
+    /// Each commit writes the list of tables and some roots anew, so those of the commit before may
+    /// make up for them.
     pub(super) fn list_tables(&mut self) -> Result<BTreeMap<Vec<u8>, Tree>, OpenError> {
         // All durable commits have two phases, so the primary slot is complete.
         let primary = usize::from(self.header[9] & 1);
@@ -167,7 +170,8 @@ impl<'a> PageReader<'a> {
         tree.root.map_or(Ok(None), |root| self.visit_page(root, KeyBounds::default(), visit))
     }
 
-    /// Fails if a page that was unreadable can be read by now: the disk has only failed for a while.
+    /// Fails if a page that was unreadable can be read by now: the disk has only failed for a
+    /// while.
     pub(super) fn confirm_bad_sectors(&self) -> Result<(), OpenError> {
         let is_readable =
             |(offset, len): &(u64, usize)| self.file.read(*offset, &mut vec![0; *len]).is_ok();
@@ -226,7 +230,8 @@ impl<'a> PageReader<'a> {
         Ok(bytes)
     }
 
-    /// The offset and the length of a page. After its first page, the file consists of regions of equal size.
+    /// The offset and the length of a page. After its first page, the file consists of regions of
+    /// equal size.
     fn locate_page(&self, number: u64) -> Option<(u64, usize)> {
         const MASK: u64 = 0xf_ffff;
         let order = number >> 59;
@@ -293,7 +298,8 @@ impl<'a> Page<'a> {
         Some(Link { page, checksum, is_current })
     }
 
-    /// Whether it has the link's checksum. If only a few bits differ, they have flipped in the link.
+    /// Whether it has the link's checksum. If only a few bits differ, they have flipped in the
+    /// link.
     fn matches(&self, link: Link) -> bool {
         let (_, count) = self.locate_ends();
         let used = self.read_end(count - 1).and_then(|end| self.bytes.get(..end));
@@ -311,7 +317,8 @@ fn parse_link(bytes: &[u8], offset: usize, is_current: bool) -> Option<Link> {
     Some(Link { page, checksum, is_current })
 }
 
-/// A row of the list of tables: the kind, the number of rows, whether there is a root, and the link to that.
+/// A row of the list of tables: the kind, the number of rows, whether there is a root, and the link
+/// to that.
 fn parse_definition(row: &StoredRow<'_>, is_outdated: bool) -> Option<Tree> {
     let rows = u64::from_le_bytes(read_array(row.value, 1)?);
     if rows == 0 && *row.value.get(9)? == 0 {

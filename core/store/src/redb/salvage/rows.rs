@@ -36,7 +36,8 @@ type SoundRows = Vec<(Vec<u8>, Vec<u8>)>;
 /// Blocks whose counts one transaction checks.
 const BLOCKS_PER_RECOUNT: usize = if cfg!(test) { 16 } else { 32 << 10 };
 
-/// The data ID of a reference that stands for lost ones. No data has it, so nothing drops the reference.
+/// The data ID of a reference that stands for lost ones. No data has it, so nothing drops the
+/// reference.
 const UNKNOWN_DATA: VersionId = VersionId([0; 16]);
 
 type RowChange<'a> = dyn FnMut(&mut BatchApplier<'_>, &[u8], &[u8]) -> Result<(), StoreError> + 'a;
@@ -173,7 +174,8 @@ impl Target {
                 Err(StoreError::Damaged { .. }) if !self.options.has_other_copies => {
                     request_repair_of_tables(applier)?;
                 }
-                // Replicas compare only rows. Without this one, the recovery fetches it with its payload.
+                // Replicas compare only rows. Without this one, the recovery fetches it with its
+                // payload.
                 Err(error) => return Err(error),
             }
         }
@@ -222,8 +224,8 @@ impl Target {
         Ok(held)
     }
 
-    /// Only the row of an object removes its payload, and a lost row never returns if it has been replaced since. The recovery
-    /// fetches all other rows with their payloads.
+    /// Only the row of an object removes its payload, and a lost row never returns if it has been
+    /// replaced since. The recovery fetches all other rows with their payloads.
     fn remove_orphaned_payloads(&self) -> Result<(), StoreError> {
         let mut position = None;
         let mut used = BTreeSet::new();
@@ -257,7 +259,8 @@ impl Target {
         Ok(())
     }
 
-    /// Keeps a block for good whose lost references no replica brings back: an object at another node may need it.
+    /// Keeps a block for good whose lost references no replica brings back: an object at another
+    /// node may need it.
     fn replace_lost_references(
         &self,
         applier: &mut BatchApplier<'_>,
@@ -367,7 +370,8 @@ impl Target {
         })
     }
 
-    /// Makes the next start recover. Call it before [`Self::recompute_counts`], which replaces the number of held rows.
+    /// Makes the next start recover. Call it before [`Self::recompute_counts`], which replaces the
+    /// number of held rows.
     pub(super) fn mark_as_incomplete(&self) -> Result<(), StoreError> {
         let held = self.count_held_rows()?;
         let gap = self.damaged.get(&Table::Meta).and_then(Option::as_ref);
@@ -393,7 +397,8 @@ impl Target {
     }
 }
 
-/// Whether the other nodes lack damaged rows of this one, although the layout may have several copies.
+/// Whether the other nodes lack damaged rows of this one, although the layout may have several
+/// copies.
 fn has_withheld_rows(rows: &dyn Snapshot) -> Result<bool, StoreError> {
     Ok(rows.get(Table::Meta, WITHHELD_KEY)?.is_some())
 }
@@ -434,7 +439,8 @@ fn list_payload_keys(
 }
 
 fn request_repair_of_tables(applier: &mut BatchApplier<'_>) -> Result<(), StoreError> {
-    // A running repair has counted rows of the old database, and would report them again at its end.
+    // A running repair has counted rows of the old database, and would report them again at its
+    // end.
     applier.writer.delete(Table::Meta, TABLE_REPAIR_KEY)?;
     applier.writer.put(Table::Meta, DAMAGED_COUNT_KEY, &table::encode(&0_u64))
 }
@@ -454,7 +460,8 @@ fn add_reference(
     Ok(is_new)
 }
 
-/// Restores the reference of a row in a block list, if this node has counted references to its block.
+/// Restores the reference of a row in a block list, if this node has counted references to its
+/// block.
 fn restore_reference(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],

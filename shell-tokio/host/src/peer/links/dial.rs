@@ -85,8 +85,8 @@ fn report_local_address<R: Runtime>(host: &Arc<Host<R>>, stream: &R::Stream) {
 }
 
 impl<R: Runtime> LinkLoop<'_, R> {
-    /// Opens the TCP connection. Fails if that takes longer than a handshake may, or if the connection is no longer
-    /// needed.
+    /// Opens the TCP connection. Fails if that takes longer than a handshake may, or if the
+    /// connection is no longer needed.
     async fn connect(&mut self, segment_size: Option<u16>) -> Result<R::Stream, CloseReason> {
         let mut connecting =
             pin!(connect_to_name::<R>(self.end.address().to_owned(), segment_size));

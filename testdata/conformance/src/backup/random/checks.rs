@@ -1,4 +1,5 @@
-//! What must hold after each command. The checks see the exit code, the files of the backup, and S3.
+//! What must hold after each command. The checks see the exit code, the files of the backup, and
+//! S3.
 
 use std::collections::BTreeSet;
 
@@ -105,7 +106,8 @@ pub fn check_access(outcome: &Outcome, run: &Run, node: &Node) -> Result<(), Vio
     Ok(())
 }
 
-/// Whether the owner's last decisions, as far as the store or the backup has them, let a reader have this content.
+/// Whether the owner's last decisions, as far as the store or the backup has them, let a reader
+/// have this content.
 fn may_read(
     reader: Reader,
     bucket: &StoreBucket,

@@ -1,4 +1,5 @@
-//! What the test knows of the store and the backup. It comes from S3 and from plain files, never from a command's words.
+//! What the test knows of the store and the backup. It comes from S3 and from plain files, never
+//! from a command's words.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -86,7 +87,8 @@ impl Store {
     }
 }
 
-/// A content that was in its bucket during a whole run. It has two keys if it was renamed meanwhile.
+/// A content that was in its bucket during a whole run. It has two keys if it was renamed
+/// meanwhile.
 #[derive(Clone, Debug)]
 pub struct Item {
     pub keys: Vec<String>,
@@ -201,8 +203,8 @@ pub struct Model {
 impl Model {
     /// Holds what the last run had, if most of its bucket is not in `store`.
     ///
-    /// A run may have seen a few more objects than its items. So "most" has a margin: three quarters, and one more than the ten
-    /// that the manual names for overwriting.
+    /// A run may have seen a few more objects than its items. So "most" has a margin: three
+    /// quarters, and one more than the ten that the manual names for overwriting.
     pub fn hold_vanished(&mut self, store: &Store) {
         let is_gone = |item: &&Item| !store.list_objects().any(|it| it.content == item.content);
         for bucket in self.runs.last().into_iter().flat_map(|run| &run.buckets) {

@@ -1,5 +1,5 @@
-//! A story without an accident: a gallery that grows, and a cache with a lifecycle rule. The backup must
-//! ask nothing, and must still let the deleted objects expire.
+//! A story without an accident: a gallery that grows, and a cache with a lifecycle rule. The backup
+//! must ask nothing, and must still let the deleted objects expire.
 
 use super::{
     checks::{self, Violation},
@@ -13,7 +13,8 @@ const DAYS: usize = 5;
 const CACHE_RULE: &str = "<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status>\
      <Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>";
 
-/// The cache's uploads on even and odd days. So on each even day, it loses two thirds of its objects.
+/// The cache's uploads on even and odd days. So on each even day, it loses two thirds of its
+/// objects.
 const CACHE_UPLOADS: [usize; 2] = [12, 6];
 
 impl Story {
@@ -37,7 +38,8 @@ impl Story {
         self.node.send_ok("PUT", bucket, key, format!("{bucket}/{key}").as_bytes());
     }
 
-    /// As in the tutorial, the first backup has one photo. Each later day brings several, and one goes.
+    /// As in the tutorial, the first backup has one photo. Each later day brings several, and one
+    /// goes.
     fn use_gallery(&mut self, day: usize, photos: &mut Vec<String>) {
         if day > 0 {
             let photo = photos.swap_remove(self.dice.roll(photos.len()));
@@ -51,8 +53,8 @@ impl Story {
         }
     }
 
-    /// The node applies its rules by an hourly timer, which the test's clock does not move. So the story
-    /// deletes the objects that are due. A backup cannot tell the difference.
+    /// The node applies its rules by an hourly timer, which the test's clock does not move. So the
+    /// story deletes the objects that are due. A backup cannot tell the difference.
     fn use_cache(&self, day: usize) {
         let count = CACHE_UPLOADS[day % 2];
         for number in 0..count {

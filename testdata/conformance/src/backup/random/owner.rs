@@ -1,4 +1,5 @@
-//! What the owner does to the store. Each action first creates what it needs, and each change of access proves its effect.
+//! What the owner does to the store. Each action first creates what it needs, and each change of
+//! access proves its effect.
 
 use super::{
     model::{BucketName, Reader},

@@ -1,4 +1,5 @@
-//! Plants faults to test the checks. Each makes a command act as a faulty product would, behind the back of the model.
+//! Plants faults to test the checks. Each makes a command act as a faulty product would, behind the
+//! back of the model.
 
 use std::{fs, path::Path};
 

@@ -1,4 +1,5 @@
-//! Passes the requests of `mews` to the daemon one at a time, so that a test can act between two of them.
+//! Passes the requests of `mews` to the daemon one at a time, so that a test can act between two of
+//! them.
 
 use std::{
     io::{BufRead, BufReader, ErrorKind, Read, Write},
@@ -86,7 +87,8 @@ impl HeldRequest {
     pub fn forward_to(mut self, server: SocketAddr) {
         let mut server = TcpStream::connect(server).expect("the daemon listens");
         server.set_read_timeout(Some(IO_TIMEOUT)).expect("a socket");
-        // The daemon may refuse a request before its end, or cut a response. The client then gets what has arrived.
+        // The daemon may refuse a request before its end, or cut a response. The client then gets
+        // what has arrived.
         let _ = server.write_all(&add_close_field(&self.bytes));
         let mut response = Vec::new();
         let read = server.read_to_end(&mut response);

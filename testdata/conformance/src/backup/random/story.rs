@@ -98,7 +98,8 @@ pub struct Story {
     pub events: BTreeSet<Event>,
     /// Selects a bucket.
     pub focus: usize,
-    /// Whether actions during a run may precede any request, and not only the transfer of the new object.
+    /// Whether actions during a run may precede any request, and not only the transfer of the new
+    /// object.
     pub varies_moments: bool,
     /// The number in the last new name.
     pub serial: usize,

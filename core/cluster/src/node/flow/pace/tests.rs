@@ -157,8 +157,8 @@ fn arbitrary_event() -> impl Strategy<Value = (u64, PacerEvent)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(mews_golden::search::size(32, 512)))]
 
-    /// In every case, a job that rests as told makes its next step within the bound, after a bounded number of
-    /// questions. Equal events lead to equal answers.
+    /// In every case, a job that rests as told makes its next step within the bound, after a
+    /// bounded number of questions. Equal events lead to equal answers.
     #[test]
     fn rests_are_bounded_and_deterministic(
         pace in proptest::sample::select(&Pace::ALL[..]),

@@ -57,7 +57,8 @@ fn shortest_upload_goes_first_without_starving_the_others() {
     assert_eq!(winners, [3, 1, 3, 2, 3, 3]);
 }
 
-/// Ten parts of eight blocks. A client may notice only every second block, and gives up after a minute.
+/// Ten parts of eight blocks. A client may notice only every second block, and gives up after a
+/// minute.
 #[test]
 fn admitted_parts_keep_moving_and_fill_a_line_of_two_megabits() {
     const TICKS_PER_BLOCK: u64 = 42;

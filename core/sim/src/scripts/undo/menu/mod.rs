@@ -1,8 +1,8 @@
 //! The story of a slow wipe, whose undo takes its times from the menu.
 //!
-//! **The property:** each object that was deleted within the period is back with the contents that the plan has announced,
-//! unless the plan says why not. No other object returns unnamed. The period begins with its burst, unless the menu reports
-//! that start as unknown.
+//! **The property:** each object that was deleted within the period is back with the contents that
+//! the plan has announced, unless the plan says why not. No other object returns unnamed. The
+//! period begins with its burst, unless the menu reports that start as unknown.
 
 mod operator;
 mod verdict;

@@ -68,7 +68,8 @@ impl MenuStory<'_> {
         Ok(bursts.swap_remove(index))
     }
 
-    /// Gives some of the answers `earlier`, `later` and `original`. Returns the command of the last plan.
+    /// Gives some of the answers `earlier`, `later` and `original`. Returns the command of the last
+    /// plan.
     fn answer_plan(&mut self, burst: DeletionBurst) -> Result<UndoRequest, String> {
         let DeletionBurst { since, until, mut is_start_unknown, .. } = burst;
         let mut command =
