@@ -103,7 +103,7 @@ fn locate_by_dir(options: AdminOptions) -> Result<UrlAndToken, Failure> {
     if options.dir.is_some() && url_variable.is_some() && token_variable.is_some() {
         url_variable = None;
         // A node that takes its own token from the variable, as in a container, has no file.
-        token_variable.take_if(|_| mews_local::may_exist(&find_token_file(dir)));
+        token_variable.take_if(|_| mews_local::may_exist(find_token_file(dir)));
     }
     let token = options.token.or(token_variable);
     let url = parse_url(match options.url.or(url_variable) {
