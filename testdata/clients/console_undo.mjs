@@ -2,7 +2,8 @@
 import { deepEqual, doesNotMatch, equal, match } from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
-  button, createBucket, expectRefusal, expectText, findDialog, finish, page, PHONE, post, runScenario, signIn, submitDialog,
+  button, createBucket, expectRefusal, expectText, findDialog, finish, get, page, PHONE, post, runScenario, signIn, submitDialog,
+  waitUntil,
 } from "./console_harness.mjs";
 
 /** A time between the requests before and after the call. */
@@ -40,6 +41,9 @@ const readPlan = async () => {
   await button("Restore objects").waitFor();
   return findDialog().innerText();
 };
+
+// The console offers the undo only once the status has its reach, which a new node reports late.
+await waitUntil("the undo's reach", async () => (await get("GetClusterStatus")).undo.trashSince);
 
 await runScenario("a file that was replaced within a second comes back by its local time", async () => {
   const bucket = await createBucket("docs");
