@@ -163,7 +163,9 @@ await runScenario("later deletions are included, and a quota skips the temporary
   deepEqual(await bucket.list(), [..."abc"]);
 });
 
-/** Ransomware has overwritten eleven objects, and the history has lost the start of their deletion. */
+/**
+ * Ransomware has overwritten eleven objects, and the history has lost the start of their deletion.
+ */
 async function planAfterRansomware(name) {
   const bucket = await createBucket(name);
   const keys = Array.from({ length: 11 }, (_, at) => `<b>${at}`);

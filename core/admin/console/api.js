@@ -313,7 +313,9 @@ export function saveUrl(href, name = "") {
   Object.assign(document.createElement("a"), { href, download: name }).click();
 }
 
-/** The browser would not tell the page that a download has failed, so this checks the object first. */
+/**
+ * The browser would not tell the page that a download has failed, so this checks the object first.
+ */
 export async function download(bucket, key, options) {
   await s3("HEAD", bucket, { key, versionId: options?.versionId }).catch((error) => {
     throw Object.assign(error, { message: `Cannot download “${key}”. ${error.message}` });

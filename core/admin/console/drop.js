@@ -25,7 +25,9 @@ async function readDrop(items) {
   return { files, emptyFolders };
 }
 
-/** Passes drops anywhere on the page to `accept`, until `signal` aborts. `area` shows the target. */
+/**
+ * Passes drops anywhere on the page to `accept`, until `signal` aborts. `area` shows the target.
+ */
 export function acceptDrops(area, signal, accept) {
   const listen = (type, handle) => document.addEventListener(type, (event) => {
     if (!event.dataTransfer.types.includes("Files")) return;

@@ -33,7 +33,9 @@ function offerGroup(group, at) {
     h("ul", { class: "hint" }, names, group.length > NAMED_MAX && h("li", {}, `and ${number(group.length - NAMED_MAX)} more`)));
 }
 
-/** A folder also contains the files that were deleted or renamed on purpose, before the accident. */
+/**
+ * A folder also contains the files that were deleted or renamed on purpose, before the accident.
+ */
 function chooseDeletions(objects) {
   const groups = groupByDeletion(objects);
   return dialog({

@@ -16,7 +16,10 @@ const UNKNOWN_START = "The start of these deletions is no longer in the history,
 /** The facts of a plan that matter if it only lists the times of overwrites. */
 const OVERWRITE_FACTS = ["bucket", "unmatchedPrefix", "earlierGap", "missingNode"];
 
-/** Resolves with the time `since` which the console can undo deletions, and `hasTrash`; null if it cannot, and undefined if that is unknown. */
+/**
+ * Resolves with the time `since` which the console can undo deletions, and `hasTrash`; null if it
+ * cannot, and undefined if that is unknown.
+ */
 export async function loadReach(options) {
   try {
     const { undo } = await get("GetClusterStatus", {}, options);
@@ -180,7 +183,10 @@ export async function undoDeletions(bucketId, name, options = {}) {
   return Boolean(choice) && planAndUndo(title, choice);
 }
 
-/** The notice of a deletion of `key` or below `prefix`. It offers the undo where that can work, and calls `refresh` after it. */
+/**
+ * The notice of a deletion of `key` or below `prefix`. It offers the undo where that can work, and
+ * calls `refresh` after it.
+ */
 export function announceDeletion(message, bucket, { name, prefix, key, refresh }) {
   if (!bucket.undoReach || !permits("UndoDeletions")) return toast(message);
   const { hash } = location;

@@ -143,7 +143,9 @@ class Attempt {
     return isSame && age <= Date.now() - firstSent + 1000;
   }
 
-  /** Asks before the parts are sent. The completion has the condition, for keys that cannot list. */
+  /**
+   * Asks before the parts are sent. The completion has the condition, for keys that cannot list.
+   */
   async checkAbsence() {
     const { bucket, key } = this.upload;
     const listFirstPage = () => listPages(bucket, { prefix: key, delimiter: "/", signal: this.signal }).next();
@@ -326,7 +328,10 @@ const panel = h("aside", { class: "uploads", "aria-label": "Uploads" }, h("div",
 
 const total = (field) => uploads.reduce((sum, each) => sum + field(each), 0);
 
-/** Uploads pairs of a key and a `File` to a bucket with `id` and `name`. Each success causes the event `stored`. */
+/**
+ * Uploads pairs of a key and a `File` to a bucket with `id` and `name`. Each success causes the
+ * event `stored`.
+ */
 export function upload(bucket, files) {
   const added = files.map(([key, file]) => new Upload(bucket, key, file));
   latest = new Set(added);
@@ -348,7 +353,10 @@ function close() {
   panel.remove();
 }
 
-/** Skips the files that wait for an answer. Paused and failed uploads keep their parts, to be resumed. */
+/**
+ * Skips the files that wait for an answer. Paused and failed uploads keep their parts, to be
+ * resumed.
+ */
 async function dismiss() {
   const skipped = listConflicts();
   close();
