@@ -66,7 +66,8 @@ pub struct BackupArgs {
     #[argh(option, arg_name = "duration", from_str_fn(parse_duration))]
     pub every: Option<Duration>,
     /// warn in `mews status` if this backup has not succeeded for this long; 0 disables the
-    /// warning. The cluster remembers this setting (default with --every: two intervals)
+    /// warning. The cluster remembers this setting (default: two intervals of --every, or after
+    /// three regular runs twice their pause, and at least two days)
     #[argh(option, arg_name = "duration", from_str_fn(parse_duration))]
     pub overdue_after: Option<Duration>,
     /// name of this backup in `mews status` (default: HOST:DIR)

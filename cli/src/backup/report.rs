@@ -115,16 +115,9 @@ fn list_reported_deletions(report: &RunReport, dir: &Path) -> Vec<api::BackupDel
 }
 
 /// Sends a report to the cluster. A failure is only a warning, because the backup itself is done.
-/// `is_new` tells that the cluster has not heard of this backup before.
-pub fn send_report(client: &Client, request: ReportBackupRequest, is_new: bool) {
-    let warns_when_overdue = request.overdue_after_secs.is_some();
-    if let Err(failure) = client.post(call::ReportBackup, &request) {
+pub fn send_report(client: &Client, request: &ReportBackupRequest) {
+    if let Err(failure) = client.post(call::ReportBackup, request) {
         terminal::print_warning(&format!("`mews status` will not show this run: {failure}"));
-    } else if is_new && !warns_when_overdue {
-        terminal::print_message(
-            "note: for a warning in `mews status` when this backup stops running, add \
-             --overdue-after 2d",
-        );
     }
 }
 

@@ -178,7 +178,7 @@ impl<'a> Backup<'a> {
         // not warn about such a backup for ever.
         if result.is_ok() || earlier.is_some() {
             let request = report::build_request(self.args, self.dir, name, &result);
-            report::send_report(&self.client, request, earlier.is_none());
+            report::send_report(&self.client, &request);
         }
         result
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use mews_admin_api::api::{self, ErrorCode, ReportBackupRequest};
 use mews_base::{
     date,
+    level::Feature,
     span::format_seconds,
     time::{Stamp, Timestamp},
 };
@@ -45,7 +46,7 @@ fn describe_backup(name: &str, report: &BackupReport, now: Timestamp) -> api::Ba
         last_success: report.last_success.map(date::to_iso8601),
         objects: report.objects,
         bytes: report.bytes,
-        overdue_after_secs: report.overdue_after_secs.filter(|it| *it != backup::NEVER_OVERDUE),
+        overdue_after_secs: report.find_allowed_time().map(|allowed| allowed.as_secs()),
         overdue: report.overdue_since(now).is_some(),
         deletions: report.deletions.iter().map(backup_deletion::describe_deletion).collect(),
         answers: report.answers.iter().map(backup_deletion::describe_answer).collect(),
@@ -110,7 +111,11 @@ pub(super) async fn report(
         // A concurrent report that has replaced this one counts as the later one. Otherwise, they
         // would undo each other.
         if written.as_ref().is_none_or(|(at, _)| row.document.at <= *at) {
-            let report = BackupReport { token: token.clone(), ..add_run(before, &request, now) };
+            let mut report =
+                BackupReport { token: token.clone(), ..add_run(before, &request, now) };
+            if request.failure.is_none() && cx.view().supports(Feature::BackupSchedule) {
+                report.schedule.get_or_insert_default().add_success(now);
+            }
             backup::REPORTS.set(row, Some(&report), now);
             written = Some((row.document.at, report));
         }

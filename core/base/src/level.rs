@@ -46,7 +46,10 @@ macro_rules! features {
 }
 
 // Each entry is `Name = LEVEL,`.
-features! {}
+features! {
+    /// The report of a backup has the schedule that its runs have shown.
+    BackupSchedule = 11,
+}
 
 /// A compatibility level; see the [module](self).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

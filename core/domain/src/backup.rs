@@ -20,9 +20,13 @@ const PAGE_ROWS: usize = 32;
 /// which would mean "at once".
 pub const NEVER_OVERDUE: u64 = u64::MAX;
 
-/// The allowed time without a success, if the last run has failed and the owner has set none. A
-/// nightly run may fail once.
-const FAILING_TIME_MAX: Duration = Duration::from_hours(2 * 24);
+/// The shortest time without a success after which a backup is overdue, unless its owner has set
+/// one. A nightly run may fail once.
+const ALLOWED_TIME_MIN: Duration = Duration::from_hours(2 * 24);
+
+/// A success counts for the schedule only this long after the last one that has counted. Trial runs
+/// in one afternoon then make no schedule, whereas runs every few minutes make one within a day.
+const COUNTED_PAUSE_MIN: Duration = Duration::from_hours(5);
 
 /// The state of a backup after its last reported run. The times are from the clocks of the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,11 +44,47 @@ pub struct BackupReport {
     pub objects: u64,
     pub bytes: u64,
     pub overdue_after_secs: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<BackupSchedule>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deletions: Vec<KeptDeletion>,
     /// The newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub answers: Vec<DeletionAnswer>,
+}
+
+/// How often a backup runs, as inferred from the times of its successes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupSchedule {
+    /// The last success that has counted.
+    pub counted: Option<Timestamp>,
+    /// The time between that success and the one that had counted before.
+    pub last_pause_secs: u64,
+    /// The pause of the last three regular runs. It outlasts irregular ones, because a backup must
+    /// not lose its warning by running late once.
+    pub regular_pause_secs: Option<u64>,
+}
+
+impl BackupSchedule {
+    /// Three runs are regular if their two pauses agree within a quarter.
+    pub fn add_success(&mut self, now: Timestamp) {
+        // A later time comes from a wrong clock. Waiting for it could take years.
+        let Some(counted) = self.counted.filter(|counted| *counted <= now) else {
+            self.counted = Some(now);
+            return;
+        };
+        let pause = now.seconds() - counted.seconds();
+        if pause < COUNTED_PAUSE_MIN.as_secs() {
+            return;
+        }
+        let longer = pause.max(self.last_pause_secs);
+        if pause.abs_diff(self.last_pause_secs) <= longer / 4 {
+            self.regular_pause_secs = Some(longer);
+        }
+        self.counted = Some(now);
+        self.last_pause_secs = pause;
+    }
 }
 
 /// The `BackupDeletion` of the Admin API.
@@ -84,14 +124,23 @@ impl BackupReport {
         })
     }
 
+    /// The time without a success after which the backup is overdue. `None` for never, as for a
+    /// backup that is made by hand.
+    pub fn find_allowed_time(&self) -> Option<Duration> {
+        match self.overdue_after_secs {
+            Some(NEVER_OVERDUE) => None,
+            Some(seconds) => Some(Duration::from_secs(seconds)),
+            None if self.failure.is_some() => Some(ALLOWED_TIME_MIN),
+            None => {
+                let pause = Duration::from_secs(self.schedule?.regular_pause_secs?);
+                Some(ALLOWED_TIME_MIN.max(pause.saturating_mul(2)))
+            }
+        }
+    }
+
     /// The time since which the backup is overdue, if it is.
     pub fn overdue_since(&self, now: Timestamp) -> Option<Timestamp> {
-        let allowed = match self.overdue_after_secs {
-            Some(seconds) => Duration::from_secs(seconds),
-            None if self.failure.is_some() => FAILING_TIME_MAX,
-            // A backup that is made by hand has no schedule.
-            None => return None,
-        };
+        let allowed = self.find_allowed_time()?;
         Some(self.last_success.unwrap_or(self.first_run).after(allowed)).filter(|due| *due < now)
     }
 }

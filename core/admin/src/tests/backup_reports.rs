@@ -142,6 +142,35 @@ fn an_overdue_backup_is_a_warning_in_status_health_and_metrics() {
 }
 
 #[test]
+fn regular_runs_make_a_backup_overdue_when_they_stop() {
+    const HOUR: u64 = 3600;
+    let rows: [(&str, &[u64], Option<u64>, Option<u64>); 8] = [
+        ("daily", &[DAY, DAY - HOUR], None, Some(2 * DAY)),
+        ("weekly", &[7 * DAY, 7 * DAY], None, Some(14 * DAY)),
+        ("hourly", &[HOUR; 10], None, Some(2 * DAY)),
+        ("late once", &[DAY, DAY, HOUR, 5 * DAY], None, Some(2 * DAY)),
+        ("trial runs", &[2 * HOUR; 3], None, None),
+        ("by hand", &[DAY, 9 * DAY, 3 * DAY], None, None),
+        ("no warning", &[DAY, DAY], Some(0), None),
+        ("own time", &[DAY, DAY], Some(5 * DAY), Some(5 * DAY)),
+    ];
+    for (name, pauses, explicit, expected) in rows {
+        let mut host = Host::new();
+        host.admin("ReportBackup", &build_run(name, None, explicit)).ok();
+        for pause in pauses {
+            host.elapse(Duration::from_secs(*pause));
+            host.admin("ReportBackup", &build_run(name, None, None)).ok();
+        }
+        host.elapse(Duration::from_secs(expected.unwrap_or(196 * DAY) - HOUR));
+        let report = &host.admin("ListBackups", &Value::Null).ok()[0];
+        assert_eq!(report["overdueAfterSecs"].as_u64(), expected, "{name}");
+        assert_eq!(list_problems(&mut host).len(), 0, "{name}");
+        host.elapse(Duration::from_secs(2 * HOUR));
+        assert_eq!(list_problems(&mut host).len(), usize::from(expected.is_some()), "{name}");
+    }
+}
+
+#[test]
 fn a_failing_backup_is_overdue_after_two_days_unless_it_has_its_own_time() {
     let mut host = Host::new();
     host.admin("ReportBackup", &build_run("by hand", None, None)).ok();
