@@ -12,6 +12,11 @@ pub enum BackupError {
     #[error("{dir} is below {mount_point}, which is not mounted. Mount it first")]
     NotMounted { dir: PathBuf, mount_point: String },
     #[error(
+        "{0} would be on the system's disk. Check that its disk is mounted. To use the system's \
+         disk, choose a folder outside /mnt and /media, for example below /srv"
+    )]
+    SystemDisk(PathBuf),
+    #[error(
         "{0} looks like a remote target, but Mews writes only to local folders. For a copy \
          elsewhere, see docs/backup.md#off-site-and-cloud-backups. For a local folder of this \
          name, put ./ before it"
@@ -35,6 +40,11 @@ pub enum BackupError {
          from it, continue it with `mews backup --adopt`"
     )]
     OtherStore(PathBuf),
+    #[error(
+        "{0} has a backup, or an export of an earlier release. An export would mix its objects \
+         with deleted ones there. Choose a new folder"
+    )]
+    NoExport(PathBuf),
     #[error(
         "{dir} has format {format}, which a later release has written. Upgrade Mews on this \
          machine"

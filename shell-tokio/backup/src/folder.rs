@@ -9,9 +9,9 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{DirBuilder, File, OpenOptions, TryLockError},
+    fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError},
     io::ErrorKind,
-    os::unix::fs::DirBuilderExt,
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -25,8 +25,8 @@ use crate::{
         self, FORMAT, IDENTITY_FILE, Identity, KeyRecord, LOCK_FILE, META_DIR, RUNS_DIR, RunRecord,
         SPARE_RUN_FILE, STAGING_DIR,
     },
-    fstab,
     journal::Journal,
+    mounts,
     remote::looks_remote,
 };
 
@@ -41,6 +41,9 @@ pub const RESERVE_FILE: &str = ".mews/incoming/reserve";
 const SYSTEM_NAMES: [&str; 5] =
     ["lost+found", "System Volume Information", "$RECYCLE.BIN", "@eaDir", "#recycle"];
 
+/// Only the owner may enter a new backup, because it will contain all private objects of the store.
+const PRIVATE_MODE: u32 = 0o700;
+
 #[derive(Serialize, Deserialize)]
 struct KeysDocument {
     keys: Vec<KeyRecord>,
@@ -54,9 +57,16 @@ pub struct Folder {
     /// Only for a reader: the renames that an interrupted run has committed, but not performed. The
     /// map leads from the path in the catalog to the path where the file still is.
     pub(crate) pending: BTreeMap<String, String>,
-    /// Whether `backup.json` was damaged, and was replaced by the copy in the file of the last run.
-    pub(crate) is_identity_replaced: bool,
+    /// What opening the folder has changed in it, as sentences for the report of the run.
+    pub(crate) opening_notes: Vec<String>,
     _lock: Option<File>,
+}
+
+/// The command that opens a folder for a run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writer {
+    Backup { adopts: bool },
+    Export,
 }
 
 impl Folder {
@@ -94,17 +104,29 @@ impl Folder {
         }
         let identity = read_identity(&root)?;
         let pending = Journal::read(&root)?.unwrap_or_default().list_pending(&root)?;
-        Ok(Self { root, identity, pending, is_identity_replaced: false, _lock: lock })
+        Ok(Self { root, identity, pending, opening_notes: Vec::new(), _lock: lock })
     }
 
     /// Opens or creates the backup of a cluster, and finishes the commit of an interrupted run.
     ///
     /// The backup of another cluster is refused, unless `adopts` is set (`--adopt`).
     pub fn open_for_run(dir: &Path, cluster_id: &str, adopts: bool) -> Result<Self, BackupError> {
+        Self::open_for_writing(dir, cluster_id, Writer::Backup { adopts })
+    }
+
+    /// Like [`Self::open_for_run`], but continues only an export. An export never takes an object
+    /// for deleted, so in a backup it would give deleted objects the bucket's present public access.
+    pub fn open_for_export(dir: &Path, cluster_id: &str) -> Result<Self, BackupError> {
+        Self::open_for_writing(dir, cluster_id, Writer::Export)
+    }
+
+    fn open_for_writing(dir: &Path, cluster_id: &str, writer: Writer) -> Result<Self, BackupError> {
         Self::check_target(dir)?;
         let is_new = !Self::is_backup(dir)?;
+        let mut opening_notes = Vec::new();
         if is_new {
             create_folder(dir)?;
+            opening_notes.extend(close_to_others(dir)?);
         }
         let root = Root::open(dir)?;
         root.create_folders(META_DIR)?;
@@ -117,20 +139,32 @@ impl Folder {
             root,
             identity: stored.clone(),
             pending: BTreeMap::new(),
-            is_identity_replaced: false,
+            opening_notes,
             _lock: Some(lock),
         };
         // The file of each run has a copy of the identity, in case `backup.json` is damaged.
         let copy = if stored.is_none() { folder.read_last_run()?.backup } else { None };
-        folder.is_identity_replaced = copy.is_some();
-        let identity = match stored.or(copy) {
+        if copy.is_some() {
+            let damage = folder.build_damage_error(IDENTITY_FILE);
+            let note = format!("{damage}, and was replaced by its copy. Check its disk.");
+            folder.opening_notes.push(note);
+        }
+        let identity = stored.or(copy);
+        let is_export = writer == Writer::Export;
+        if is_export && !is_new && !identity.as_ref().is_some_and(|known| known.is_export) {
+            return Err(BackupError::NoExport(dir.to_owned()));
+        }
+        let adopts = writer == Writer::Backup { adopts: true };
+        let identity = match identity {
             Some(identity) if adopts || identity.cluster_id == cluster_id => {
-                Identity { cluster_id, ..identity }
+                Identity { cluster_id, is_export, ..identity }
             }
             Some(_) => return Err(BackupError::OtherStore(dir.to_owned())),
             None if is_new || adopts => Identity {
                 format: FORMAT,
                 cluster_id,
+                is_export,
+                equal_names: Vec::new(),
                 last_run: 0,
                 keep_secs: DEFAULT_KEEP.as_secs(),
                 decrypts: false,
@@ -339,13 +373,9 @@ fn check_lock(root: &Root, result: Result<(), TryLockError>) -> Result<(), Backu
 fn create_folder(dir: &Path) -> Result<(), BackupError> {
     let absolute =
         std::path::absolute(dir).map_err(|error| BackupError::inaccessible(dir, error))?;
-    if let Some(mount_point) = fstab::find_missing_mount(&absolute)? {
-        return Err(BackupError::NotMounted { dir: dir.to_owned(), mount_point });
-    }
+    mounts::check_mounted(&absolute)?;
     let examine = || dir.metadata().map_err(|error| BackupError::inaccessible(dir, error));
-    // Only the owner may enter the folder, because it will contain all private objects of the
-    // store.
-    match DirBuilder::new().mode(0o700).create(dir) {
+    match DirBuilder::new().mode(PRIVATE_MODE).create(dir) {
         Ok(()) => return Root::open(absolute.parent().unwrap_or(dir))?.sync_folder(""),
         Err(error) if error.kind() == ErrorKind::AlreadyExists && examine()?.is_dir() => {}
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -364,4 +394,23 @@ fn create_folder(dir: &Path) -> Result<(), BackupError> {
         None => Ok(()),
         Some(name) => Err(BackupError::ForeignFile { dir: dir.to_owned(), name }),
     }
+}
+
+/// Makes the folder of a new backup private if all users may enter it, and returns a note about
+/// that. A folder that is open only to a group stays as it is, because it was prepared for a reader.
+fn close_to_others(dir: &Path) -> Result<Option<String>, BackupError> {
+    let is_open = || match dir.metadata() {
+        Ok(found) => Ok(found.permissions().mode() & 0o007 != 0),
+        Err(error) => Err(BackupError::inaccessible(dir, error)),
+    };
+    if !is_open()? {
+        return Ok(None);
+    }
+    // Shares and exFAT refuse a new mode, or ignore it. A readable backup is better than none.
+    let outcome = match std::fs::set_permissions(dir, Permissions::from_mode(PRIVATE_MODE)) {
+        Err(error) => format!("is open to other users, and its mode cannot be changed: {error}"),
+        Ok(()) if is_open()? => "is open to other users. Mount its disk with umask=077".to_owned(),
+        Ok(()) => "was open to other users, and now has mode 700".to_owned(),
+    };
+    Ok(Some(format!("{} {outcome}.", dir.display())))
 }

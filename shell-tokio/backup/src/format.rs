@@ -42,6 +42,13 @@ pub const STAGING_DIR: &str = ".mews/incoming";
 pub struct Identity {
     pub format: u32,
     pub cluster_id: String,
+    /// Whether only `mewsd export` has written to the folder, so that an export may continue it.
+    #[serde(rename = "export", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_export: bool,
+    /// The kinds of different names that the disk of the last run took for equal, such as `case`.
+    /// If they change, the backup has moved, and two keys may share a file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub equal_names: Vec<String>,
     /// The number of the last run that has begun. Entries of the catalog refer to runs by their
     /// numbers, so no number may be used twice, even if the files of all runs are lost.
     pub last_run: u64,

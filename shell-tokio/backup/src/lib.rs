@@ -9,6 +9,7 @@
 //! |---|---|
 //! | commands | `run`, `verify`, `find`, `recall` |
 //! | deciding what to delete | `expiry`, `retention`, `deletion` |
+//! | preparing a disk | `mounts`, `shared_files` |
 //! | copying a bucket | `buckets`, `walk`, `fetch`, `placement`, `merge`, `names`, `context` |
 //! | the folder | `kept`, `catalog`, `folder`, `journal`, `durable`, `format` |
 //!
@@ -32,10 +33,10 @@ mod fetch;
 mod find;
 mod folder;
 mod format;
-mod fstab;
 mod journal;
 mod kept;
 mod merge;
+mod mounts;
 mod names;
 mod placement;
 mod recall;
@@ -43,6 +44,7 @@ mod remote;
 mod report;
 mod retention;
 mod run;
+mod shared_files;
 mod source;
 #[cfg(test)]
 mod tests;

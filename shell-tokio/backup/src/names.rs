@@ -140,6 +140,17 @@ fn is_refusal(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(rustix::io::Errno::ILSEQ.raw_os_error())
 }
 
+/// The kinds of different names that the file system takes for equal. The test creates the folder
+/// `.Café`, and looks for it in lower case, with a combining accent, and with a final dot.
+pub fn list_equal_names(root: &Root) -> Result<Vec<String>, BackupError> {
+    root.create_folders(&mirror_file(".Caf\u{e9}"))?;
+    let spellings = [("case", ".caf\u{e9}"), ("accents", ".Cafe\u{301}"), ("dots", ".Caf\u{e9}.")];
+    // An error does not prove that the names differ: the file system may refuse such a name.
+    let is_absent = |name| matches!(root.join(&mirror_file(name)).try_exists(), Ok(false));
+    let equal = spellings.into_iter().filter(|(_, name)| !is_absent(name));
+    Ok(equal.map(|(kind, _)| kind.to_owned()).collect())
+}
+
 /// The file in the mirror that reserves this path.
 pub fn mirror_file(path: &str) -> String {
     format!("{MIRROR_DIR}/{path}")
@@ -218,26 +229,13 @@ impl<'a> PathChooser<'a> {
         let is_taken =
             fs::symlink_metadata(self.root.join(path)).is_ok_and(|found| found.is_file());
         let may_be_substitute = path.contains('~');
-        if is_taken && !may_be_substitute && self.has_exact_names()? {
+        if is_taken && !may_be_substitute && list_equal_names(self.root)?.is_empty() {
             let found = format!("{FOUND_DIR}/{}/{path}", self.run);
             self.root.create_folders(parent_of(&found))?;
             self.root.attempt("move", path, |path| fs::rename(path, self.root.join(&found)))?;
             self.set_aside += 1;
         }
         Ok(())
-    }
-
-    /// Whether the file system tells all names apart. The test creates the folder `.Café`, and
-    /// looks for it in lower case, with a combining accent, and with a final dot.
-    fn has_exact_names(&self) -> Result<bool, BackupError> {
-        self.root.create_folders(&format!("{MIRROR_DIR}/.Caf\u{e9}"))?;
-        for name in [".caf\u{e9}", ".Cafe\u{301}", ".Caf\u{e9}."] {
-            // An error is no proof: the file system may refuse such a name.
-            if !matches!(self.root.join(&format!("{MIRROR_DIR}/{name}")).try_exists(), Ok(false)) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     /// Fails if somebody has replaced a folder above this file by a symbolic link or a mount point.

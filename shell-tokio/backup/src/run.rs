@@ -22,8 +22,9 @@ use crate::{
     error::BackupError,
     expiry,
     folder::Folder,
-    format::{BucketState, IDENTITY_FILE, Identity, KeyRecord, RunRecord},
+    format::{BucketState, Identity, KeyRecord, RunRecord},
     report::RunReport,
+    shared_files,
     source::{Coverage, Source},
 };
 
@@ -95,6 +96,7 @@ pub fn run_backup(
 
     let earliest = options.clocks.iter().min().copied().unwrap_or_default();
     expiry::expire_runs(folder, &identity, earliest, &unfinished, &mut report)?;
+    shared_files::separate_after_move(folder, &mut identity)?;
     folder.update_identity(identity.clone())?;
 
     let started = options.clocks.iter().max().copied().unwrap_or_default();
@@ -157,10 +159,7 @@ fn begin_run(
         notes: deletion::apply_answers(folder, identity, &options.answers, buckets)?,
         ..RunReport::default()
     };
-    if folder.is_identity_replaced {
-        let damage = folder.build_damage_error(IDENTITY_FILE);
-        report.notes.push(format!("{damage}, and was replaced by its copy. Check its disk."));
-    }
+    report.notes.extend_from_slice(&folder.opening_notes);
     for omission in &options.omissions {
         report.omissions.add(omission.clone());
     }

@@ -20,6 +20,7 @@ use mews_golden::search;
 use super::*;
 
 mod decisions;
+mod opening;
 mod unfinished;
 
 const DAY: u64 = 86_400_000;
@@ -538,39 +539,4 @@ fn kill_at_any_step_damages_no_earlier_state_and_the_next_run_continues() {
             return assert!(last_step > 100);
         }
     }
-}
-
-#[test]
-fn foreign_busy_and_unmounted_targets_are_refused() {
-    let bench = Bench::new();
-    let refusal =
-        |dir: &Path, cluster| Folder::open_for_run(dir, cluster, false).err().unwrap().to_string();
-    assert!(refusal(&bench.dir.join("below"), "cluster").contains("is mounted"));
-    let running = Folder::open_for_run(&bench.dir, "cluster", false).unwrap();
-    assert!(refusal(&bench.dir, "cluster").contains("in use"));
-    assert!(Folder::open_for_reading(&bench.dir).err().unwrap().to_string().contains("in use"));
-    drop(running);
-    assert!(refusal(&bench.dir, "other").contains("another store"));
-    assert!(
-        refusal(bench.dir.parent().unwrap(), "cluster").contains("other files, such as backup")
-    );
-    Folder::open_for_run(&bench.dir, "other", true).unwrap();
-    assert!(refusal(&bench.dir, "cluster").contains("another store"));
-}
-
-#[test]
-fn later_format_is_refused() {
-    let bench = Bench::new();
-    let mut line = Vec::new();
-    bench.back_up("a=1");
-    format::push_line(&mut line, &serde_json::json!({ "format": 2 }));
-    fs::write(bench.dir.join(format::IDENTITY_FILE), line).unwrap();
-    assert!(Folder::open_for_reading(&bench.dir).err().unwrap().to_string().contains("format 2"));
-    assert!(
-        Folder::open_for_run(&bench.dir, "cluster", true)
-            .err()
-            .unwrap()
-            .to_string()
-            .contains("format 2")
-    );
 }

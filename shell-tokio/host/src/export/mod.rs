@@ -82,7 +82,7 @@ pub fn run_export(args: &ExportArgs, setups: &[Setup]) -> Result<String, String>
         answers: Vec::new(),
     };
     let cluster = cluster.map_or_else(|| "unknown".to_owned(), |id| id.to_string());
-    let mut folder = Folder::open_for_run(Path::new(&args.target), &cluster, false)
+    let mut folder = Folder::open_for_export(Path::new(&args.target), &cluster)
         .map_err(|error| error.to_string())?;
     if let Some(time) = args.at.and(nodes.find_snapshot_time()).map(date::to_iso8601) {
         target::check_earlier_runs(&args.target, &time, &folder)?;

@@ -50,5 +50,5 @@ pub(super) fn check_earlier_runs(target: &str, time: &str, folder: &Folder) -> R
     if folder.read_run(*last).map_err(|error| error.to_string())?.started == time {
         return Ok(());
     }
-    Err(format!("{target} has a backup, or an export of another time; choose a new folder"))
+    Err(format!("{target} has an export of another time; choose a new folder"))
 }

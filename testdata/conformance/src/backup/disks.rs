@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{Site, random::check_seed};
-use crate::daemon::BUCKET;
+use crate::{daemon::BUCKET, programs};
 
 /// Unmounted when dropped.
 struct MountedImage {
@@ -80,4 +80,70 @@ fn full_disk_damages_no_earlier_run_and_a_shorter_keep_makes_room() {
         site.run_ok(&["backup", backup, "--keep", "0", "--confirm-deletion", BUCKET]);
         site.run_ok(&["backup", "verify", backup]);
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn keys_share_no_file_after_a_move_to_exfat() {
+    let site = Site::start();
+    // The files of the second and third pair have one size, and nearly the same time.
+    let objects = [
+        ("IMG_1.JPG", "a cat"),
+        ("img_1.jpg", "two dogs"),
+        ("Notes/a", "yes"),
+        ("notes/a", "no!"),
+        ("README", "same"),
+        ("Readme", "same"),
+        ("readme", "same"),
+    ];
+    objects.iter().for_each(|(key, text)| site.bucket(BUCKET).put(key, text.as_bytes()));
+    let first = tempfile::tempdir().expect("a folder");
+    site.run_ok(&["backup", first.path().to_str().unwrap()]);
+    let disk = MountedImage::create_exfat(32);
+    let mut copy = Command::new("rsync");
+    run_program(copy.args(["--recursive", "--times"]).arg(first.path().join("")).arg(&disk.point));
+
+    let backup = disk.point.to_str().unwrap();
+    site.expect(&["backup", backup], 0, "The backup is complete: 7 objects");
+    site.expect(&["backup", backup], 0, "copied 0 objects");
+    site.run_ok(&["backup", "verify", backup]);
+    let target = Site::start();
+    target.run_ok(&["restore", backup, "--yes"]);
+    for (key, text) in objects {
+        assert_eq!(target.bucket(BUCKET).get(key), text, "{key}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn new_backup_and_export_below_mnt_need_a_mounted_disk() {
+    let layouts = [
+        ("true", false),
+        ("mount --bind /mnt/usb /mnt/usb", false),
+        ("mount -t tmpfs none /mnt/usb", true),
+        ("mount -t tmpfs none /mnt && mkdir /mnt/usb && mount --bind /mnt /mnt", true),
+    ];
+    let mut site = Site::start();
+    let system = tempfile::tempdir().expect("a folder");
+    fs::create_dir_all(system.path().join("mnt/usb")).expect("a mount point");
+    // As in a container, `/mnt` is a bind mount. Only the command sees these mounts.
+    let run_with_mounts = |mounts: &str, command: &Command| {
+        let script = format!("mount --bind \"$0/mnt\" /mnt && {mounts} && exec \"$@\"");
+        let mut isolated = Command::new("unshare");
+        isolated.args(["--mount", "sh", "-c", &script]).arg(system.path());
+        isolated.arg(command.get_program()).args(command.get_args());
+        isolated.output().expect("unshare runs")
+    };
+    let check_layouts = |command: &Command| {
+        for (mounts, is_mounted) in layouts {
+            let output = run_with_mounts(mounts, command);
+            let is_refused = String::from_utf8_lossy(&output.stderr).contains("system's disk");
+            assert_eq!(output.status.success(), is_mounted, "{mounts}: {output:?}");
+            assert_eq!(is_refused, !is_mounted, "{mounts}: {output:?}");
+        }
+    };
+    check_layouts(&site.command(&["backup", "/mnt/usb/mews", "--new"]));
+    site.daemon.kill();
+    let mut export = Command::new(programs::mewsd());
+    check_layouts(export.args(["export", "/mnt/usb/rescue", "--dir"]).arg(site.daemon.dir()));
 }
