@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 from manual_examples import EXAMPLES
 from manual_machine import README, Network, Page, create_token, find_token, follow_all, list_samples, start_without_invitations, wait_until
-from manual_offsite import follow_offsite_copy
+from manual_offsite import follow_rclone_copy, follow_restic_copy
 from manual_samples import assert_all_compared, check_comparison
 from manual_websites import follow_websites
 
@@ -290,5 +290,5 @@ def follow_cluster(folder, programs):
 
 
 check_comparison()
-follow_all(follow_single_node_pages, follow_websites, follow_configuration_file, follow_tutorial, follow_offsite_copy, follow_cluster, *EXAMPLES)
+follow_all(follow_single_node_pages, follow_websites, follow_configuration_file, follow_tutorial, follow_restic_copy, follow_rclone_copy, follow_cluster, *EXAMPLES)
 assert_all_compared(list_samples())
