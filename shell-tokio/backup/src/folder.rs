@@ -115,7 +115,7 @@ impl Folder {
     }
 
     /// Like [`Self::open_for_run`], but continues only an export. An export never takes an object
-    /// for deleted, so in a backup it would give deleted objects the bucket's present public access.
+    /// for deleted, so in a backup, deleted objects would get the bucket's present public access.
     pub fn open_for_export(dir: &Path, cluster_id: &str) -> Result<Self, BackupError> {
         Self::open_for_writing(dir, cluster_id, Writer::Export)
     }
@@ -397,7 +397,7 @@ fn create_folder(dir: &Path) -> Result<(), BackupError> {
 }
 
 /// Makes the folder of a new backup private if all users may enter it, and returns a note about
-/// that. A folder that is open only to a group stays as it is, because it was prepared for a reader.
+/// that. A folder that is open only to a group stays so, because it was prepared for a reader.
 fn close_to_others(dir: &Path) -> Result<Option<String>, BackupError> {
     let is_open = || match dir.metadata() {
         Ok(found) => Ok(found.permissions().mode() & 0o007 != 0),
