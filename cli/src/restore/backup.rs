@@ -14,7 +14,7 @@ use super::{
     args::RestoreArgs,
     keys::select_keys,
     placement::{FolderContents, FolderKind},
-    run::{SelectedRun, advise_runs, note_omissions, select_run},
+    run::{SelectedRun, add_stranded_buckets, advise_runs, note_omissions, select_run},
 };
 use crate::{
     admin::prefix::warn_of_odd_prefixes,
@@ -45,7 +45,8 @@ pub fn read_backup(
     let folder = Rc::new(Folder::open_for_reading(&args.dir).map_err(Failure::failed)?);
     let mut inventory = Inventory { is_complete: true, ..Inventory::default() };
     let mut run_notes = Notes::default();
-    let run = select_run(&folder, args.at.as_deref(), &mut run_notes)?;
+    let mut run = select_run(&folder, args.at.as_deref(), &mut run_notes)?;
+    add_stranded_buckets(&folder, &mut run.record, &args.bucket, &mut run_notes)?;
     let states = select_states(&run.record, args)?;
     // `--lost` takes contents from any run, so the damage and the omissions of the selected run do
     // not matter.

@@ -95,6 +95,27 @@ pub fn select_run(
     )))
 }
 
+/// Adds each of the buckets with these `names` that the run's file lacks, although the backup has
+/// objects of that bucket for this run.
+pub fn add_stranded_buckets(
+    folder: &Folder,
+    run: &mut RunRecord,
+    names: &[String],
+    notes: &mut Notes,
+) -> Result<(), Failure> {
+    for name in names {
+        if let Some(state) = folder.rebuild_stranded_bucket(run, name).map_err(Failure::failed)? {
+            notes.report_omission(format!(
+                "bucket {name}: run {} has its objects, but not its settings and permissions. No \
+                 key can use a new bucket before `mews bucket allow`",
+                run.number
+            ));
+            run.buckets.push(state);
+        }
+    }
+    Ok(())
+}
+
 /// Notes what the runs that have copied these buckets had to leave out, such as the objects of a
 /// missing node. No note is needed if the backup knows exactly which versions a run has left out.
 /// The comparison of the objects then reports those versions, if the user has selected them.

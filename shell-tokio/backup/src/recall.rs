@@ -41,33 +41,50 @@ impl Folder {
         let known = nearest.unwrap_or_default().buckets;
         let mut buckets = Vec::new();
         for folder in catalog::list_buckets(self)? {
-            let mut bucket = BucketRecord::default();
-            let mut has_objects = false;
-            let read = self.visit_entries(&folder, |entry| {
-                if entry.is_in_run(number) {
-                    has_objects = true;
-                    add_needed_settings(&mut bucket, entry);
-                }
-            });
-            // A bucket with an unreadable catalog is included, so that its restore reports the
-            // error.
-            if !has_objects && read.is_ok() {
-                continue;
+            let Some(mut state) = self.rebuild_bucket(folder, number) else { continue };
+            if let Some(same) = known.iter().find(|other| other.folder == state.folder) {
+                state.bucket.id.clone_from(&same.bucket.id);
             }
-            if let Some(same) = known.iter().find(|state| state.folder == folder) {
-                bucket.id.clone_from(&same.bucket.id);
-            }
-            if name::check(&folder).is_ok() {
-                bucket.global_aliases.push(folder.clone());
-            }
-            buckets.push(BucketState {
-                folder,
-                bucket,
-                copied_in_run: number,
-                ..Default::default()
-            });
+            buckets.push(state);
         }
         Ok(RunRecord { number, buckets, ..RunRecord::default() })
+    }
+
+    /// Builds a stand-in for a *stranded* bucket, as [`Self::rebuild_run`] does: the catalog
+    /// `name` has objects of `run`, but the file of that run lacks the bucket. A stored run can be
+    /// like that if it failed after the bucket had vanished. `None` for any other name.
+    pub fn rebuild_stranded_bucket(
+        &self,
+        run: &RunRecord,
+        name: &String,
+    ) -> Result<Option<BucketState>, BackupError> {
+        let mut recorded = run.buckets.iter().chain(&run.expired_buckets);
+        if recorded.any(|state| state.is_named(name))
+            || !catalog::list_buckets(self)?.contains(name)
+        {
+            return Ok(None);
+        }
+        Ok(self.rebuild_bucket(name.clone(), run.number))
+    }
+
+    /// The state of a bucket in a run, as far as its catalog tells. `None` if it had no objects.
+    fn rebuild_bucket(&self, folder: String, run: u64) -> Option<BucketState> {
+        let mut bucket = BucketRecord::default();
+        let mut has_objects = false;
+        let read = self.visit_entries(&folder, |entry| {
+            if entry.is_in_run(run) {
+                has_objects = true;
+                add_needed_settings(&mut bucket, entry);
+            }
+        });
+        // A bucket with an unreadable catalog is included, so that its restore reports the error.
+        if !has_objects && read.is_ok() {
+            return None;
+        }
+        if name::check(&folder).is_ok() {
+            bucket.global_aliases.push(folder.clone());
+        }
+        Some(BucketState { folder, bucket, copied_in_run: run, ..BucketState::default() })
     }
 
     /// Whether each omission of a run can be traced to a certain version or bucket. A restore of
