@@ -66,12 +66,21 @@ pub(crate) fn describe_answer(answer: &DeletionAnswer) -> api::BackupAnswer {
 
 pub(crate) fn report_deletion(name: &str, deletion: &KeptDeletion) -> Problem {
     let KeptDeletion { bucket, objects, .. } = deletion;
-    let seen = format!(
-        "Most of the bucket {bucket} was deleted or overwritten. The backup {name} keeps those \
-         objects ({objects}) until you confirm the deletion. To get them back, run `{}`, then run \
-         the backup again.",
-        describe_deletion(deletion).format_recovery()
-    );
+    let described = describe_deletion(deletion);
+    let command = described.format_recovery();
+    let seen = if described.is_purge() {
+        format!(
+            "Most versions in the bucket {bucket} were permanently deleted. The backup {name} \
+             keeps them until you confirm the deletion. To get them back in a new bucket, run \
+             `{command}` before you confirm."
+        )
+    } else {
+        format!(
+            "Most of the bucket {bucket} was deleted or overwritten. The backup {name} keeps those \
+             objects ({objects}) until you confirm the deletion. To get them back, run \
+             `{command}`, then run the backup again."
+        )
+    };
     let subject = Subject::Backup(format!("{bucket}{SUBJECT_SEPARATOR}{name}"));
     code::BACKUP_DELETION
         .report(subject, seen)

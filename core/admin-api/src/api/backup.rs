@@ -55,14 +55,16 @@ pub struct BackupResp {
     pub answers: Vec<BackupAnswer>,
 }
 
-/// Most of a bucket was deleted or overwritten. The backup keeps those objects until the owner
-/// agrees.
+/// Most of the objects or versions in a bucket were deleted or overwritten. The backup keeps them
+/// until the owner agrees.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BackupDeletion {
     /// Its folder in the backup.
     pub bucket: String,
+    /// The objects that were deleted or overwritten. 0 if the question is about permanently deleted
+    /// versions instead.
     pub objects: u64,
     /// The run that has noticed the last of them.
     pub run: u64,
@@ -75,13 +77,34 @@ pub struct BackupDeletion {
 }
 
 impl BackupDeletion {
+    /// Whether most versions of the bucket were deleted for good, although most of its current
+    /// objects are still there.
+    pub fn is_purge(&self) -> bool {
+        self.objects == 0
+    }
+
     /// The command that gets the objects back.
     pub fn format_recovery(&self) -> String {
         let dir = self.dir.as_deref().map_or("DIR".to_owned(), quote);
         match self.restore_run {
             0 => format!("mews backup find {dir} {}", quote(&format!("{}/", self.bucket))),
+            // The bucket itself could take old versions only on top of its current ones.
+            run if self.is_purge() => {
+                let (bucket, copy) = (quote(&self.bucket), self.name_copy());
+                format!("mews restore {dir} --bucket {bucket} --at {run} --to {copy}")
+            }
             run => format!("mews restore {dir} --bucket {} --at {run}", quote(&self.bucket)),
         }
+    }
+
+    /// A valid name for a new bucket, such as `dumps-run-7`.
+    fn name_copy(&self) -> String {
+        // With the longest number, this leaves a name of 63 characters, the most that S3 allows.
+        const STEM_MAX: usize = 38;
+        let letters = self.bucket.chars().take(STEM_MAX);
+        let stem: String =
+            letters.map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
+        format!("{stem}-run-{}", self.restore_run)
     }
 }
 

@@ -260,11 +260,18 @@ async fn plan_deletion_answer(
     turns_over: bool,
 ) -> Result<Plan, AdminError> {
     let found = backup_deletion::find_deletion(cx, subject).await?;
-    let (name, KeptDeletion { bucket, objects, run, noticed, .. }) =
+    let (name, deletion) =
         found.ok_or_else(|| refuse_outdated("the backup no longer asks about that bucket"))?;
+    let is_purge = backup_deletion::describe_deletion(&deletion).is_purge();
+    let KeptDeletion { bucket, objects, run, noticed, .. } = deletion;
+    let copies = if is_purge {
+        format!("those versions in {bucket}")
+    } else {
+        format!("those objects in {bucket} ({objects})")
+    };
     let mut lines = vec![format!(
-        "The backup {name} will delete its copies of those objects in {bucket} ({objects}) for \
-         good once they are older than its --keep, which may be as soon as its next run."
+        "The backup {name} will delete its copies of {copies} for good once they are older than \
+         its --keep, which may be as soon as its next run."
     )];
     lines.extend(turns_over.then(|| {
         format!(

@@ -203,7 +203,7 @@ pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, 
             "Was this intentional?",
             vec![
                 (Kind::Leave, "No, it was a mistake: I will get them back with that command"),
-                (Kind::ConfirmDeletion, "Yes: let those objects expire in the backup"),
+                (Kind::ConfirmDeletion, "Yes: let them expire in the backup"),
                 (
                     Kind::TurnsOver,
                     "Yes, this bucket's contents are replaced routinely: never ask again",

@@ -233,3 +233,21 @@ fn kept_deletion_is_a_question_whose_answer_covers_only_what_was_shown() {
     assert_eq!(host.admin("ApplyRemedy", &answer).status, 409);
     assert_eq!(list_problems(&mut host).len(), 1);
 }
+
+#[test]
+fn question_about_purged_versions_names_them_and_a_new_bucket() {
+    let mut host = Host::new();
+    let mut body = build_run("usb", None, None);
+    body["deletions"] = json!([
+        { "bucket": "db~4f07", "objects": 0, "run": 8, "noticed": "", "restoreRun": 7, "dir": "/usb" },
+    ]);
+    host.admin("ReportBackup", &body).ok();
+    let [problem] = &list_problems(&mut host)[..] else { panic!("one problem") };
+    let summary = problem["remedy"]["summary"].as_str().unwrap();
+    let command = "`mews restore /usb --bucket 'db~4f07' --at 7 --to db-4f07-run-7`";
+    assert!(summary.contains("Most versions") && summary.contains(command), "{summary}");
+
+    let answer = json!({ "problem": problem["remedy"]["problem"], "choice": "confirmDeletion" });
+    let plan = host.admin("ApplyRemedy", &answer).ok().to_string();
+    assert!(plan.contains("its copies of those versions in db~4f07 for good"), "{plan}");
+}
