@@ -21,7 +21,7 @@ use crate::admin::value::parse_duration;
             starting with ! report anything missing from the backup. To restore a backup, use \
             `mews restore`.",
     error_code(0, "The backup is complete."),
-    error_code(1, "Failure, something is missing, or the store reports lost data."),
+    error_code(1, "Failure, something is missing, or the store has lost data."),
     error_code(2, "Usage error."),
     error_code(3, "With --detailed-exit-code: same as 1, but retrying will not help.")
 )]
@@ -52,7 +52,7 @@ pub struct BackupArgs {
     #[argh(option, arg_name = "bucket")]
     pub confirm_deletion: Vec<String>,
     /// never ask for confirmation when most of this bucket is deleted or overwritten; remembered
-    /// for later runs; can be repeated
+    /// until the bucket is deleted; can be repeated
     #[argh(option, arg_name = "bucket")]
     pub turns_over: Vec<String>,
     /// undo --turns-over, so that large deletions in this bucket require confirmation again; can be
@@ -76,7 +76,8 @@ pub struct BackupArgs {
     /// start over in an empty folder that previously held a backup, such as on a second disk
     #[argh(switch)]
     pub new: bool,
-    /// continue a backup made from another store; use after restoring that backup into this store
+    /// continue a backup made from another store; use after restoring that backup into this store,
+    /// or to give up the objects that a rolled-back store lacks
     #[argh(switch)]
     pub adopt: bool,
     /// read every file in the backup and copy damaged ones again

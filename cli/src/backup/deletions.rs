@@ -26,6 +26,13 @@ pub fn list_answers(args: &BackupArgs, reports: &[BackupResp], is_first_run: boo
 }
 
 fn describe_deletion(deletion: &BackupDeletion) -> String {
+    if deletion.is_purge() {
+        return format!(
+            "Most versions in the bucket {} were permanently deleted. They stay in the backup \
+             until you agree, even after a restore into a new bucket.",
+            deletion.bucket
+        );
+    }
     format!(
         "Most of the bucket {} was deleted or overwritten: {}. They stay in the backup until you \
          agree.",

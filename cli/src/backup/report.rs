@@ -28,7 +28,7 @@ pub fn append_findings(page: Page, findings: &Findings) -> Page {
 
 /// The output of a run into the folder `dir`, as text and as JSON. `name` is the backup's name in
 /// the cluster. The output is a failure if the run has ended early or has left something out, or if
-/// the store reports lost data.
+/// the store reports lost data or was rolled back.
 pub fn show_report(report: &RunReport, name: &str, dir: &Path) -> Output {
     let RunProgress { objects, bytes, copied, copied_bytes } = report.progress;
     let json = json!({
@@ -79,7 +79,9 @@ pub fn build_request(
     };
     // `None` leaves the cluster's list of deletions as it is.
     let deletions = match result {
-        Ok(report) if report.abort.is_none() => Some(list_reported_deletions(report, dir)),
+        Ok(report) if report.abort.is_none() || !report.deletions.is_empty() => {
+            Some(list_reported_deletions(report, dir))
+        }
         // A run that has ended early may not have looked for deletions.
         Ok(_) | Err(_) => None,
     };
@@ -114,11 +116,14 @@ fn list_reported_deletions(report: &RunReport, dir: &Path) -> Vec<api::BackupDel
     first.map(|deletion| api::BackupDeletion { dir: dir.clone(), ..deletion.clone() }).collect()
 }
 
-/// Sends a report to the cluster. A failure is only a warning, because the backup itself is done.
-pub fn send_report(client: &Client, request: &ReportBackupRequest) {
-    if let Err(failure) = client.post(call::ReportBackup, request) {
+/// Sends a report to the cluster, and returns the report as the cluster has stored it. A failure is
+/// only a warning, because the backup itself is done.
+pub fn send_report(client: &Client, request: &ReportBackupRequest) -> Option<api::BackupResp> {
+    let stored = client.post(call::ReportBackup, request).and_then(|answer| answer.parse());
+    if let Err(failure) = &stored {
         terminal::print_warning(&format!("`mews status` will not show this run: {failure}"));
     }
+    stored.ok()
 }
 
 #[cfg(test)]

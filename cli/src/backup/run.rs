@@ -3,7 +3,8 @@
 //! A *run* is one update of the backup's folder. The cluster remembers a *report* of each backup,
 //! under a name such as `laptop:/mnt/usb/mews`. The report has the outcome of the last run, and the
 //! owner's answers from `mews fix`. The report also proves that this folder had a backup. So if the
-//! folder is empty now, its disk is probably not mounted, and the run is refused.
+//! folder is empty now, its disk is probably not mounted, and the run is refused. A report
+//! that is older than the folder remembers shows that the store was rolled back.
 
 use std::{
     path::Path,
@@ -124,31 +125,48 @@ impl<'a> Backup<'a> {
         }
     }
 
-    /// Fetches the cluster's reports about this folder: for all buckets, and for each selection.
+    /// Fetches the cluster's reports about all backups.
     ///
     /// If the call fails, the run goes on without the reports, because a backup matters most while
     /// the cluster has trouble. The exception is a folder without a backup:
     /// only the reports can tell whether that folder is new, or its disk is not mounted.
     /// `may_begin_anew` (`--new`) settles that question.
     fn fetch_reports(&self, may_begin_anew: bool) -> Result<Vec<api::BackupResp>, Failure> {
-        let mut reports = match cluster::fetch_list(&self.client, call::ListBackups, &[]) {
-            Ok(reports) => reports,
+        match cluster::fetch_list(&self.client, call::ListBackups, &[]) {
+            Ok(reports) => Ok(reports),
             // No warning is needed here, because sending this run's report will fail with one.
             Err(_) if may_begin_anew || Folder::is_backup(self.dir).map_err(Failure::failed)? => {
-                Vec::new()
+                Ok(Vec::new())
             }
-            Err(failure) => {
-                return Err(failure.map_reason(|reason| {
-                    format!(
-                        "cannot ask whether this folder had a backup: {reason}. If its disk is \
-                         mounted, add --new"
-                    )
-                }));
-            }
-        };
+            Err(failure) => Err(failure.map_reason(|reason| {
+                format!(
+                    "cannot ask whether this folder had a backup: {reason}. If its disk is \
+                     mounted, add --new"
+                )
+            })),
+        }
+    }
+
+    /// The reports about this folder: for all buckets, and for each selection.
+    fn select_own_reports(&self, reports: &[api::BackupResp]) -> Vec<api::BackupResp> {
         let selection_prefix = format!("{}{SELECTION_SEPARATOR}", self.name);
-        reports.retain(|it| it.name == self.name || it.name.starts_with(&selection_prefix));
-        Ok(reports)
+        let is_own = |name: &String| *name == self.name || name.starts_with(&selection_prefix);
+        reports.iter().filter(|report| is_own(&report.name)).cloned().collect()
+    }
+
+    /// Records in the folder if the cluster's `reports` show that the store was rolled back.
+    fn detect_rollback(
+        &self,
+        folder: &mut Folder,
+        reports: &[api::BackupResp],
+    ) -> Result<(), Failure> {
+        // The reports are from before the folder was locked, so another run may have ended since.
+        if folder.is_ahead_of(reports)
+            && folder.is_ahead_of(&cluster::fetch_list(&self.client, call::ListBackups, &[])?)
+        {
+            folder.record_rollback().map_err(Failure::failed)?;
+        }
+        Ok(())
     }
 
     /// Performs one run, and reports its outcome to the cluster.
@@ -156,7 +174,8 @@ impl<'a> Backup<'a> {
         let store = cluster::fetch_buckets(&self.client)?;
         let is_first = turn == Turn::First;
         let may_begin_anew = is_first && self.args.new;
-        let reports = self.fetch_reports(may_begin_anew)?;
+        let all_reports = self.fetch_reports(may_begin_anew)?;
+        let reports = self.select_own_reports(&all_reports);
         let is_backup = Folder::is_backup(self.dir);
         let has_disappeared = !reports.is_empty() && matches!(is_backup, Ok(false));
         let result = if let Err(error) = is_backup {
@@ -169,7 +188,11 @@ impl<'a> Backup<'a> {
             )))
         } else {
             let answers = deletions::list_answers(self.args, &reports, is_first);
-            self.copy_store(store, is_first && self.args.adopt, answers)
+            self.copy_store(store, &all_reports, is_first && self.args.adopt, answers)
+        };
+        let (folder, result) = match result {
+            Ok((folder, report)) => (Some(folder), Ok(report)),
+            Err(failure) => (None, Err(failure)),
         };
 
         let name = self.build_report_name();
@@ -178,19 +201,28 @@ impl<'a> Backup<'a> {
         // not warn about such a backup for ever.
         if result.is_ok() || earlier.is_some() {
             let request = report::build_request(self.args, self.dir, name, &result);
-            report::send_report(&self.client, &request);
+            let stored = report::send_report(&self.client, &request);
+            if let (Some(mut folder), Some(stored)) = (folder, stored)
+                && let Err(error) = folder.record_report(&stored)
+            {
+                terminal::print_warning(&format!(
+                    "the backup may not notice a rollback of the store: {error}"
+                ));
+            }
         }
         result
     }
 
     /// Opens the folder, and brings it up to date with `store`, the cluster's list of buckets. With
-    /// `adopts`, the folder may be the backup of another cluster.
+    /// `adopts`, the folder may be the backup of another cluster. The returned folder is still
+    /// locked.
     fn copy_store(
         &self,
         mut store: api::ListBucketRecordsResponse,
+        reports: &[api::BackupResp],
         adopts: bool,
         answers: Vec<Answer>,
-    ) -> Result<RunReport, Failure> {
+    ) -> Result<(Folder, RunReport), Failure> {
         let Self { client, args, dir, .. } = self;
         let unfinished = take_unfinished(&mut store.buckets);
         if adopts && !unfinished.is_empty() {
@@ -199,6 +231,7 @@ impl<'a> Backup<'a> {
         let mut keys = self.fetch_demanded_keys()?;
         let mut folder =
             Folder::open_for_run(dir, &store.cluster_id, adopts).map_err(Failure::failed)?;
+        self.detect_rollback(&mut folder, reports)?;
         let mut omissions = Vec::new();
         if args.forget_keys {
             folder.forget_keys().map_err(Failure::failed)?;
@@ -234,7 +267,7 @@ impl<'a> Backup<'a> {
         let mut report = report.map_err(Failure::failed)?;
         let remarks = exclude.describe(report.abort.is_none());
         report.notes.extend(remarks.into_iter().map(|remark| remark + "."));
-        Ok(report)
+        Ok((folder, report))
     }
 
     /// Fetches the access keys if the command has `--keys`. A failure then prevents the run.

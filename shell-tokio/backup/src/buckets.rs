@@ -8,13 +8,15 @@
 //! so a change in one bucket makes the run pass over the earlier buckets again.
 //!
 //! The *coverage* says what the absence of a bucket or an object means. With `Whole`, a client has
-//! deleted it. With `AfterLoss`, the store reports lost data, and may have lost it. With `Partial`,
-//! the source is an export from only some nodes, so the absence means nothing. An unfinished
-//! restore is treated like a loss, because the store has yet to get the missing objects.
+//! deleted it. With `AfterLoss`, the store reports lost data or was rolled back, and may have lost
+//! it. With `Partial`, the source is an export from only some nodes, so the absence means nothing.
+//! An unfinished restore is treated like a loss, because the store has yet to get the missing
+//! objects.
 
 use std::collections::BTreeSet;
 
 use mews_admin_api::api::BucketRecord;
+use mews_base::{date, time::Timestamp};
 use mews_domain::bucket::setting::BucketSetting;
 
 use crate::{
@@ -52,6 +54,10 @@ pub struct BucketPlan {
     /// The folders of the incomplete buckets that the run cannot copy. Their missing objects must
     /// neither count as deleted, nor become part of a run with other access settings.
     pub left_out: Vec<String>,
+    /// The buckets of the previous run that were deleted, renamed or excluded since. They stay in
+    /// the run's file until [`retire_buckets`] has marked their objects as gone, because the run
+    /// has these objects until then.
+    pub vanished: Vec<BucketState>,
 }
 
 /// Gives each selected bucket of the store a folder, and decides which other buckets of the
@@ -66,10 +72,12 @@ pub fn plan_buckets(
 ) -> Result<BucketPlan, BackupError> {
     let RunOptions { buckets, selection, .. } = options;
     let coverage = options.coverage;
-    let to_state = |bucket: &BucketRecord| BucketState {
-        folder: fit_bucket_name(root, name_bucket(bucket, &previous), &previous),
-        bucket: bucket.clone(),
-        ..BucketState::default()
+    let to_state = |bucket: &BucketRecord| {
+        let folder = fit_bucket_name(root, name_bucket(bucket, &previous), &previous);
+        let earlier = previous.iter().find(|old| old.folder == folder);
+        let earlier = earlier.or_else(|| previous.iter().find(|old| old.bucket.id == bucket.id));
+        let lifecycle_since = date_lifecycle(bucket, earlier, options.find_start_time());
+        BucketState { folder, bucket: bucket.clone(), lifecycle_since, ..BucketState::default() }
     };
     let mut states: Vec<_> = buckets.iter().map(to_state).collect();
     let is_unfinished = |state: &BucketState| options.unfinished.contains(&state.bucket.id);
@@ -101,6 +109,7 @@ pub fn plan_buckets(
         objects_left_in_place: 0,
         unfinished,
         left_out: Vec::new(),
+        vanished: Vec::new(),
     };
     for old in previous {
         if let Some(new) = plan.states.iter_mut().find(|state| state.folder == old.folder) {
@@ -123,10 +132,30 @@ pub fn plan_buckets(
             // restore may have yet to create it.
             plan.objects_left_in_place += old.objects.unwrap_or(0);
             plan.states.push(old);
+        } else {
+            // An interrupted run leaves an unknown number of its objects.
+            plan.vanished.push(BucketState { objects: None, bytes: 0, ..old });
         }
     }
     plan.states.sort_by(|one, other| one.folder.cmp(&other.folder));
     Ok(plan)
+}
+
+/// The [`BucketState::lifecycle_since`] of a bucket in a run that starts `now`. `earlier` is the
+/// bucket's state in the previous run.
+fn date_lifecycle(
+    bucket: &BucketRecord,
+    earlier: Option<&BucketState>,
+    now: Timestamp,
+) -> Option<String> {
+    let name = BucketSetting::Lifecycle.name();
+    let document = bucket.settings.get(name)?;
+    let earlier = earlier?;
+    if earlier.bucket.settings.get(name) == Some(document) {
+        earlier.lifecycle_since.clone()
+    } else {
+        Some(date::to_iso8601(now))
+    }
 }
 
 /// Whether two states of a bucket have the same public prefixes and settings of access.
@@ -142,7 +171,36 @@ fn is_equally_public(one: &BucketRecord, other: &BucketRecord) -> bool {
         && BucketSetting::list_access_documents().all(is_equal)
 }
 
-/// A bucket whose last pass has found no change, and has left nothing out.
+/// Marks the objects of all buckets that are not in `kept` as deleted, and removes each such bucket
+/// from `vanished` once that is done.
+///
+/// The search covers all catalogs, because the file of the previous run may be lost, or lack a
+/// bucket.
+pub fn retire_buckets(
+    run: &mut RunContext<'_>,
+    kept: &[BucketState],
+    vanished: &mut Vec<BucketState>,
+    report: &mut RunReport,
+) -> Result<(), BackupError> {
+    if run.coverage == Coverage::Partial {
+        return Ok(());
+    }
+    let mut folders = BTreeSet::from_iter(catalog::list_buckets(run.folder)?);
+    // An empty bucket has no catalog.
+    folders.extend(vanished.iter().map(|state| state.folder.clone()));
+    folders.retain(|folder| !kept.iter().any(|state| state.folder == *folder));
+    for folder in folders {
+        let omissions = report.omissions.count;
+        let result = mark_bucket_deleted(run, &folder, report);
+        end_bucket(run, &folder, result, report)?;
+        if report.omissions.count == omissions {
+            vanished.retain(|state| state.folder != folder);
+        }
+    }
+    Ok(())
+}
+
+/// A bucket whose passes have left nothing out.
 struct FinishedBucket<'a> {
     state: &'a mut BucketState,
     /// The number of its versions that the report counts as deleted or changed.
@@ -151,8 +209,7 @@ struct FinishedBucket<'a> {
     left_in_place: u64,
 }
 
-/// Copies the `selected` buckets, and records their sizes in `states`. Then marks the objects of
-/// all buckets that are not in `states` as deleted.
+/// Copies the `selected` buckets, and records their sizes in `states`.
 pub fn copy_buckets(
     run: &mut RunContext<'_>,
     states: &mut [BucketState],
@@ -169,7 +226,7 @@ pub fn copy_buckets(
             finished_too_early = finished.len();
         }
         end_bucket(run, &state.folder, copied.map(drop), report)?;
-        if report.omissions.count == before.omissions && !report.changing.contains(&state.folder) {
+        if report.omissions.count == before.omissions {
             let newly_gone = report.newly_gone - before.newly_gone;
             let left_in_place = report.left_in_place - before.left_in_place;
             finished.push(FinishedBucket { state, newly_gone, left_in_place });
@@ -188,20 +245,14 @@ pub fn copy_buckets(
         let copied = copy_bucket(run, state, PassKind::Repeated, report);
         end_bucket(run, &state.folder, copied.map(drop), report)?;
     }
-    if run.coverage == Coverage::Partial {
-        return Ok(());
-    }
-    for folder in catalog::list_buckets(run.folder)? {
-        if !states.iter().any(|state| state.folder == folder) {
-            let result = mark_bucket_deleted(run, &folder, report);
-            end_bucket(run, &folder, result, report)?;
-        }
-    }
     Ok(())
 }
 
 /// Passes over a bucket until a pass finds no change, and records its size in `state`. Returns
 /// `Changed` if any pass has found a change.
+///
+/// A bucket that the report already names as changing gets a single pass, because each pass keeps
+/// another copy of each object that has changed.
 fn copy_bucket(
     run: &RunContext<'_>,
     state: &mut BucketState,
@@ -211,6 +262,7 @@ fn copy_bucket(
     // Even an empty bucket gets its folder.
     PathChooser::new(&run.folder.root, &state.folder, report.run)?.create_folder("")?;
     let before = report.take_checkpoint();
+    let is_busy = report.changing.contains(&state.folder);
     let mut end = PassEnd::Unchanged;
     for pass in 1..=PASSES_MAX {
         // Each pass counts the whole bucket, so only the counts of the last pass may stay.
@@ -221,9 +273,9 @@ fn copy_bucket(
             PassEnd::Unchanged => break,
             PassEnd::Changed => end = PassEnd::Changed,
         }
-        if run.coverage == Coverage::Partial {
-            // An export reads the disks of stopped nodes. No client changes those, so one pass is
-            // enough.
+        // An export reads the disks of stopped nodes. No client changes those, so one pass is
+        // enough.
+        if run.coverage == Coverage::Partial || is_busy {
             break;
         } else if pass == PASSES_MAX {
             report.changing.push(state.folder.clone());

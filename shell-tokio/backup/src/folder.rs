@@ -155,7 +155,7 @@ impl Folder {
             return Err(BackupError::NoExport(dir.to_owned()));
         }
         let adopts = writer == Writer::Backup { adopts: true };
-        let identity = match identity {
+        let mut identity = match identity {
             Some(identity) if adopts || identity.cluster_id == cluster_id => {
                 Identity { cluster_id, is_export, ..identity }
             }
@@ -169,9 +169,14 @@ impl Folder {
                 keep_secs: DEFAULT_KEEP.as_secs(),
                 decrypts: false,
                 consents: BTreeMap::new(),
+                purges_from_run: None,
+                last_success: None,
             },
             None => return Err(BackupError::DamagedIdentity(dir.to_owned())),
         };
+        if adopts {
+            identity.forget_store();
+        }
         folder.recover()?;
         folder.update_identity(identity)?;
         Ok(folder)

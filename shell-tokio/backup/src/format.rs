@@ -6,7 +6,7 @@
 //! A *run* is one execution of the backup. Runs are numbered from 1. The *catalog* has an [`Entry`]
 //! for each version of each object, which says in which runs the store had that version.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_admin_api::api::{BucketRecord, ObjectRecord};
 use mews_base::{checksum::Algorithm, date, time::Timestamp};
@@ -59,11 +59,41 @@ pub struct Identity {
     /// The owner's answers about large deletions, by the name of the bucket's folder.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub consents: BTreeMap<String, Consent>,
+    /// The first run that has looked for purged versions. Earlier purges raise no question. `None`
+    /// in the backups of 0.10.0 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub purges_from_run: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_success: Option<ReportedSuccess>,
+}
+
+impl Identity {
+    /// Forgets what was true only of the store so far, for `--adopt`.
+    pub fn forget_store(&mut self) {
+        self.last_success = None;
+        for consent in self.consents.values_mut() {
+            consent.bucket_id = None;
+        }
+    }
+}
+
+/// The last successful run whose report the store has acknowledged. A store that later has an older
+/// report was rolled back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReportedSuccess {
+    /// The name of the report.
+    pub name: String,
+    /// The `lastSuccess` of the report, by the store's clock.
+    pub time: String,
+    /// Whether a run has found the report older.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rolled_back: bool,
 }
 
 /// The state of the question "Most of this bucket was deleted. Was that meant?" for one bucket. The
 /// deleted objects stay in the backup until the owner agrees.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Consent {
     /// The owner has been asked about the deletions that runs up to this number have noticed.
@@ -72,6 +102,13 @@ pub struct Consent {
     pub agreed_run: u64,
     /// Whether the owner has agreed to all future deletions, too (`--turns-over`).
     pub turns_over: bool,
+    /// The bucket to which `turns_over` applies. `None` until a run has copied that bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bucket_id: Option<String>,
+    /// The IDs and further aliases by which answers have named the bucket. A scheduled command goes
+    /// on using them after the bucket's deletion.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub other_names: BTreeSet<String>,
 }
 
 /// The file `runs/N.json`: the outcome of one run, and the settings of all buckets at that time.
@@ -88,7 +125,7 @@ pub struct RunRecord {
     /// run was killed, and in the runs of 0.5.0 and earlier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earliest_end: Option<String>,
-    /// Whether the store reported lost data during the run, so that objects may be missing.
+    /// Whether the store reported lost data or was rolled back, so that objects may be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub after_loss: bool,
     /// The number of *omissions*: objects, buckets and other items that the run could not copy.
@@ -126,6 +163,10 @@ pub struct BucketState {
     /// The number of versions that the bucket had. `None` if the run has not listed them all.
     pub objects: Option<u64>,
     pub bytes: u64,
+    /// The start of the run that first saw the bucket's lifecycle configuration. `None` if the
+    /// bucket had it in its first run, and in the runs of 0.10.0 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lifecycle_since: Option<String>,
 }
 
 impl BucketState {

@@ -6,7 +6,7 @@
 //! Those runs stay for that one bucket. The old objects of the other buckets are deleted as usual,
 //! and each old run lists those buckets as *expired*.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::time::Timestamp;
 
@@ -17,6 +17,8 @@ pub struct LifecyclePeriod {
     pub first_run: u64,
     /// The XML document; `None` if the bucket had no rules.
     pub document: Option<String>,
+    /// When the backup first saw the document. `None` if the bucket had it from the beginning.
+    pub since: Option<Timestamp>,
 }
 
 /// The maps with a text as their key are indexed by the name of a bucket's folder.
@@ -27,6 +29,8 @@ pub struct KeptRuns {
     /// For each bucket, the newest kept run that lists the bucket as expired.
     last_expired: BTreeMap<String, u64>,
     lifecycles: BTreeMap<String, Vec<LifecyclePeriod>>,
+    /// For each bucket, the runs that have listed it to its end.
+    full_listings: BTreeMap<String, BTreeSet<u64>>,
     /// When each run has ended, by its number. If the end is unknown, the start stands in for it.
     pub end_times: BTreeMap<u64, Timestamp>,
 }
@@ -43,10 +47,17 @@ impl KeptRuns {
                 kept.last_expired.insert(state.folder, run.number);
             }
             for mut state in run.buckets {
+                if state.objects.is_some() {
+                    kept.full_listings.entry(state.folder.clone()).or_default().insert(run.number);
+                }
+                let since = state.lifecycle_since.as_deref().map(parse_time);
                 let document = state.bucket.settings.remove("lifecycle");
                 let periods = kept.lifecycles.entry(state.folder).or_default();
-                if periods.last().is_none_or(|last| last.document != document) {
-                    periods.push(LifecyclePeriod { first_run: run.number, document });
+                if periods
+                    .last()
+                    .is_none_or(|last| last.document != document || last.since != since)
+                {
+                    periods.push(LifecyclePeriod { first_run: run.number, document, since });
                 }
             }
         }
@@ -56,6 +67,11 @@ impl KeptRuns {
     /// The oldest run for which the backup still has all versions of this bucket.
     pub fn find_oldest(&self, bucket: &str) -> u64 {
         self.last_expired.get(bucket).map_or(self.first, |expired| expired + 1)
+    }
+
+    /// The runs that have listed a bucket to its end.
+    pub fn list_full_listings(&self, bucket: &str) -> BTreeSet<u64> {
+        self.full_listings.get(bucket).cloned().unwrap_or_default()
     }
 
     /// The lifecycle configurations that the runs have stored for a bucket, the oldest first.

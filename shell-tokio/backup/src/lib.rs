@@ -8,7 +8,7 @@
 //! | layer, from the top | modules |
 //! |---|---|
 //! | commands | `run`, `verify`, `find`, `recall` |
-//! | deciding what to delete | `expiry`, `retention`, `deletion` |
+//! | deciding what to delete | `expiry`, `retention`, `deletion`, `rollback` |
 //! | preparing a disk | `mounts`, `shared_files` |
 //! | copying a bucket | `buckets`, `walk`, `fetch`, `placement`, `merge`, `names`, `context` |
 //! | the folder | `kept`, `catalog`, `folder`, `journal`, `durable`, `format` |
@@ -43,6 +43,7 @@ mod recall;
 mod remote;
 mod report;
 mod retention;
+mod rollback;
 mod run;
 mod shared_files;
 mod source;

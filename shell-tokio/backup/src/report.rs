@@ -2,7 +2,7 @@
 //!
 //! An *omission* is something that the backup should have but lacks, such as an unreadable object.
 //! Any omission makes the run incomplete, and the exit code 1. So does a store that reports lost
-//! data, because its listings then prove nothing.
+//! data or was rolled back, because its listings then prove nothing.
 
 use std::time::Duration;
 
@@ -112,6 +112,8 @@ pub struct RunReport {
     /// Whether the source was the whole store or only a part, and whether the store has reported
     /// lost data.
     pub coverage: Coverage,
+    /// What the owner can do, if the store was rolled back. `coverage` is then `AfterLoss`.
+    pub rollback_advice: Option<String>,
     /// How long deleted objects stay in the backup.
     pub keep: Duration,
     pub expired: Expired,
@@ -213,6 +215,9 @@ impl RunReport {
         match (self.omissions.texts.first(), self.omissions.count) {
             (Some(first), 1) => Some(format!("incomplete: {first}")),
             (Some(first), count) => Some(format!("incomplete in {count} places, such as {first}")),
+            (None, _) if let Some(advice) = &self.rollback_advice => {
+                Some(format!("the store was rolled back to an earlier state. {advice}"))
+            }
             (None, _) if self.coverage == Coverage::AfterLoss => Some(
                 "the store reports lost data, so the backup may be incomplete; see `mews fix`"
                     .to_owned(),
@@ -234,7 +239,9 @@ impl RunReport {
         }));
         if self.left_in_place > 0 {
             let left_in_place = format_objects(self.left_in_place);
-            lines.push(if self.coverage == Coverage::AfterLoss {
+            lines.push(if self.rollback_advice.is_some() {
+                format!("Missing or older in the store, and left in place: {left_in_place}.")
+            } else if self.coverage == Coverage::AfterLoss {
                 format!(
                     "Gone from the store, which reports lost data, and left in place: {left_in_place}. \
                      `mews restore` brings them back."
@@ -244,6 +251,12 @@ impl RunReport {
             } else {
                 format!("Missing or older in these sources, and left as before: {left_in_place}.")
             });
+        }
+        // Otherwise, the failure has this advice.
+        if let Some(advice) = &self.rollback_advice
+            && (self.abort.is_some() || self.omissions.count > 0)
+        {
+            lines.push(format!("The store was rolled back to an earlier state. {advice}."));
         }
         lines.extend(self.doubt.iter().map(|reason| format!("Nothing has expired: {reason}.")));
         if self.expired != Expired::default() {

@@ -1,9 +1,11 @@
-//! One run of a backup, in four steps:
+//! One run of a backup, in five steps:
 //!
 //! 1. Apply the options that the backup remembers, and the owner's answers about deletions.
 //! 2. Let old runs expire. This comes before the copy, so that a run can free a full disk.
-//! 3. Record the run as unfinished, and copy the buckets.
-//! 4. Look for large deletions to ask the owner about, and record the run as finished.
+//! 3. Record the run as unfinished, and mark the objects of vanished buckets as deleted. This comes
+//!    before the copy, so that a run that fails there has already raised the question about them.
+//! 4. Record the run without those buckets, and copy the others.
+//! 5. Look for large deletions to ask the owner about, and record the run as finished.
 
 use std::{
     cell::OnceCell,
@@ -16,7 +18,7 @@ use mews_admin_api::api::BucketRecord;
 use mews_base::{date, time::Timestamp};
 
 use crate::{
-    buckets::{BucketPlan, copy_buckets, plan_buckets},
+    buckets::{BucketPlan, copy_buckets, plan_buckets, retire_buckets},
     context::{Operator, RunContext, Transfer},
     deletion::{self, Answer},
     error::BackupError,
@@ -24,7 +26,7 @@ use crate::{
     folder::Folder,
     format::{BucketState, Identity, KeyRecord, RunRecord},
     report::RunReport,
-    shared_files,
+    rollback, shared_files,
     source::{Coverage, Source},
 };
 
@@ -68,18 +70,26 @@ pub struct RunOptions {
     pub answers: Vec<Answer>,
 }
 
+impl RunOptions {
+    /// The time by which the run is dated.
+    pub(crate) fn find_start_time(&self) -> Timestamp {
+        self.clocks.iter().max().copied().unwrap_or_default()
+    }
+}
+
 /// Brings a backup up to date. `folder` must come from [`Folder::open_for_run`].
 ///
 /// An error means that no run was recorded. If a recorded run ends early, the report says why.
 pub fn run_backup(
     folder: &mut Folder,
     source: &dyn Source,
-    options: RunOptions,
+    mut options: RunOptions,
     operator: &dyn Operator,
 ) -> Result<RunReport, BackupError> {
     let begun = Instant::now();
-    let coverage = options.coverage;
     let mut identity = folder.identity.clone().ok_or(BackupError::ReadOnly)?;
+    options.coverage = rollback::choose_coverage(&mut identity, options.coverage);
+    let coverage = options.coverage;
     let previous = folder.read_last_run()?.buckets;
     let BucketPlan {
         mut states,
@@ -88,8 +98,9 @@ pub fn run_backup(
         objects_left_in_place,
         unfinished,
         left_out,
+        mut vanished,
     } = plan_buckets(&folder.root, source, &options, previous)?;
-    let mut report = begin_run(folder, &mut identity, &options, &states)?;
+    let mut report = begin_run(folder, &mut identity, &options, &states, &selected)?;
     report.left_in_place = objects_left_in_place;
     report.lacks_keys = options.keys.is_none() && !folder.has_keys()?;
     note_unfinished_restores(&unfinished, &left_out, &mut report);
@@ -99,7 +110,7 @@ pub fn run_backup(
     shared_files::separate_after_move(folder, &mut identity)?;
     folder.update_identity(identity.clone())?;
 
-    let started = options.clocks.iter().max().copied().unwrap_or_default();
+    let started = options.find_start_time();
     for state in states.iter_mut().filter(|state| selected.contains(&state.folder)) {
         state.copied_in_run = report.run;
     }
@@ -107,7 +118,7 @@ pub fn run_backup(
         number: report.run,
         started: date::to_iso8601(started),
         after_loss: coverage == Coverage::AfterLoss,
-        buckets: states,
+        buckets: join_states(&states, &vanished),
         backup: Some(identity.clone()),
         ..RunRecord::default()
     };
@@ -129,34 +140,61 @@ pub fn run_backup(
         keeping_vanished_keys,
         decrypts: if identity.decrypts { OnceCell::from(true) } else { OnceCell::new() },
     };
-    let copied = copy_buckets(&mut run, &mut record.buckets, &selected, &mut report);
+    let copied = retire_buckets(&mut run, &states, &mut vanished, &mut report).and_then(|()| {
+        if record.buckets.len() > states.len() + vanished.len() {
+            // A restore of a killed run would otherwise create the retired buckets, empty.
+            record.buckets = join_states(&states, &vanished);
+            run.folder.write_run(&record)?;
+        }
+        copy_buckets(&mut run, &mut states, &selected, &mut report)
+    });
+    record.buckets = join_states(&states, &vanished);
     report.progress.copied_bytes = run.transfer.copied_bytes.load(Ordering::Relaxed);
     identity.decrypts = run.decrypts.get() == Some(&true);
 
     if copied.is_ok() {
         record.finished = Some(date::to_iso8601(started.after(begun.elapsed())));
     }
+    if copied.is_ok() && left_out.is_empty() {
+        rollback::end_if_nothing_is_missing(&mut identity, &mut record, &mut report);
+    }
     let recorded = end_run(folder, identity, record, earliest.after(begun.elapsed()), &mut report);
     report.abort = copied.and(recorded).err();
     Ok(report)
 }
 
+/// The buckets for the file of a run, sorted by the names of their folders.
+fn join_states(kept: &[BucketState], vanished: &[BucketState]) -> Vec<BucketState> {
+    let mut states = [kept, vanished].concat();
+    states.sort_by(|one, other| one.folder.cmp(&other.folder));
+    states
+}
+
 /// Gives the run its number, and enters the options and the owner's answers into `identity`, the
 /// state that the backup remembers. Returns the report, so far without any copy. Writes nothing.
+///
+/// `buckets` and `selected` are the `states` and `selected` of the [`BucketPlan`].
 fn begin_run(
     folder: &Folder,
     identity: &mut Identity,
     options: &RunOptions,
     buckets: &[BucketState],
+    selected: &BTreeSet<String>,
 ) -> Result<RunReport, BackupError> {
     let last_recorded = folder.list_runs()?.last().copied().unwrap_or(0);
+    let run = identity.last_run.max(last_recorded) + 1;
+    deletion::end_turnover_of_vanished_buckets(identity, buckets);
+    let notes = deletion::apply_answers(folder, identity, &options.answers, buckets)?;
+    deletion::bind_turnover_to_buckets(identity, buckets, selected, run);
+    identity.purges_from_run.get_or_insert(run);
     let mut report = RunReport {
-        run: identity.last_run.max(last_recorded) + 1,
+        run,
         keep: options.keep.unwrap_or(Duration::from_secs(identity.keep_secs)),
         doubt: options.doubt.clone(),
         coverage: options.coverage,
         is_selective: !options.selection.is_empty(),
-        notes: deletion::apply_answers(folder, identity, &options.answers, buckets)?,
+        rollback_advice: rollback::format_advice(folder, identity, options.coverage),
+        notes,
         ..RunReport::default()
     };
     report.notes.extend_from_slice(&folder.opening_notes);
@@ -181,10 +219,12 @@ fn note_unfinished_restores(
              `mews fix`."
         ));
     }
+    // The store does not know of its rollback, so `mews fix` has nothing to say about it.
+    let advice = if report.rollback_advice.is_some() { "" } else { "; see `mews fix`" };
     for bucket in left_out {
         report.omissions.add(format!(
             "bucket {bucket}: not copied, because it may lack objects of the backup, and its \
-             access settings differ from the backup's; see `mews fix`"
+             access settings differ from the backup's{advice}"
         ));
         report.lasting_omissions += 1;
     }

@@ -24,9 +24,9 @@ pub enum Coverage {
     /// The source is the whole store, so the object was deleted.
     #[default]
     Whole,
-    /// The source is the whole store, but reports that it may have lost objects. An object that the
-    /// store no longer lists stays in the backup, so that a restore of the last run brings the
-    /// object back.
+    /// The source is the whole store, but reports that it may have lost objects, or was rolled
+    /// back. An object that the store no longer lists stays in the backup, so that a restore of the
+    /// last run brings the object back.
     AfterLoss,
     /// The source may be older than the backup, or only a part of the store, as in an export from
     /// some nodes. The run concludes nothing: it only adds later writes, and expires nothing.

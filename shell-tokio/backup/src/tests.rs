@@ -20,8 +20,11 @@ use mews_golden::search;
 use super::*;
 
 mod decisions;
+mod nights;
 mod opening;
+mod rollback;
 mod unfinished;
+mod vanished;
 
 const DAY: u64 = 86_400_000;
 

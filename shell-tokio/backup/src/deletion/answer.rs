@@ -4,8 +4,11 @@
 //! Each bucket has a [`Consent`] with two run numbers for that. If run 7 has asked, `shown_run` is
 //! 7, and a confirmation raises `agreed_run` to 7. A deletion that run 8 notices needs a new
 //! answer.
+//!
+//! `--turns-over` covers future deletions, too, but only in one bucket. It ends when that bucket
+//! vanishes, so that another bucket does not inherit it with the name.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_admin_api::api::BackupAnswer;
 
@@ -42,13 +45,12 @@ pub fn apply_answers(
 ) -> Result<Vec<String>, BackupError> {
     let mut folders = BTreeSet::from_iter(catalog::list_buckets(folder)?);
     folders.extend(identity.consents.keys().cloned());
-    let find_folder = |name| find_bucket_folder(name, &folders, buckets);
     let consents = &mut identity.consents;
     let mut notes = Vec::new();
     for answer in answers {
         match answer {
             Answer::ConfirmDeletion(name) => {
-                let consent = consents.entry(find_folder(name)?).or_default();
+                let consent = find_consent(consents, name, &folders, buckets)?;
                 if consent.shown_run > consent.agreed_run {
                     consent.agreed_run = consent.shown_run;
                 } else {
@@ -59,15 +61,10 @@ pub fn apply_answers(
                 }
             }
             Answer::TurnsOver(name) => {
-                consents.entry(find_folder(name)?).or_default().turns_over = true;
+                find_consent(consents, name, &folders, buckets)?.turns_over = true;
             }
             Answer::Protect(name) => {
-                let consent = consents.entry(find_folder(name)?).or_default();
-                if consent.turns_over {
-                    consent.turns_over = false;
-                    // The deletions up to now were covered by `--turns-over`.
-                    consent.agreed_run = identity.last_run;
-                }
+                end_turnover(find_consent(consents, name, &folders, buckets)?, identity.last_run);
             }
             Answer::Reported(reported) => {
                 if let Some(consent) = consents.get_mut(&reported.bucket) {
@@ -77,6 +74,48 @@ pub fn apply_answers(
         }
     }
     Ok(notes)
+}
+
+/// Ends `--turns-over`, which has covered the deletions that runs up to `last_run` notice.
+fn end_turnover(consent: &mut Consent, last_run: u64) {
+    if consent.turns_over {
+        consent.turns_over = false;
+        consent.bucket_id = None;
+        consent.agreed_run = last_run;
+    }
+}
+
+/// Acts like `--protect` for each folder whose bucket has vanished, or was replaced by another one.
+/// `buckets` are those of this run. Call it before [`apply_answers`], which may renew the consent.
+pub fn end_turnover_of_vanished_buckets(identity: &mut Identity, buckets: &[BucketState]) {
+    for (folder, consent) in &mut identity.consents {
+        let Some(id) = &consent.bucket_id else { continue };
+        if !buckets.iter().any(|state| state.folder == *folder && state.bucket.id == *id) {
+            end_turnover(consent, identity.last_run);
+        }
+    }
+}
+
+/// Records for which bucket each `--turns-over` holds. For a bucket that has vanished, it covers
+/// the deletions up to this `run`, and ends.
+///
+/// `selected` has the folders that the run copies. The other `buckets` are from earlier runs, and
+/// after `--adopt` still have the IDs of the former store.
+pub fn bind_turnover_to_buckets(
+    identity: &mut Identity,
+    buckets: &[BucketState],
+    selected: &BTreeSet<String>,
+    run: u64,
+) {
+    for (folder, consent) in identity.consents.iter_mut().filter(|(_, it)| it.turns_over) {
+        match buckets.iter().find(|state| state.folder == *folder) {
+            Some(state) if selected.contains(folder) => {
+                consent.bucket_id = Some(state.bucket.id.clone());
+            }
+            Some(_) => {}
+            None => end_turnover(consent, run),
+        }
+    }
 }
 
 /// Applies an answer from `mews fix`, if this very backup disk has asked the question, and has had
@@ -89,20 +128,23 @@ fn apply_reported_answer(folder: &Folder, consent: &mut Consent, answer: &Backup
     }
 }
 
-/// The folder of the bucket that the owner calls `name`. A deleted bucket is known only by its
-/// folder, so `folders` come before the aliases and IDs of the existing `buckets`.
-fn find_bucket_folder(
+/// The consent for the bucket that the owner calls `name`. Questions name a bucket by its folder,
+/// so `folders` come first, then the aliases and IDs of the existing `buckets`, and last the names
+/// that earlier answers have used for a deleted one.
+fn find_consent<'a>(
+    consents: &'a mut BTreeMap<String, Consent>,
     name: &String,
     folders: &BTreeSet<String>,
     buckets: &[BucketState],
-) -> Result<String, BackupError> {
-    if folders.contains(name) {
-        return Ok(name.clone());
-    }
-    match buckets.iter().find(|state| state.is_named(name)) {
-        Some(state) => Ok(state.folder.clone()),
-        None => Err(BackupError::UnknownBucket(name.clone())),
-    }
+) -> Result<&'a mut Consent, BackupError> {
+    let existing = buckets.iter().find(|state| state.is_named(name)).map(|state| &state.folder);
+    let former = consents.iter().find(|(_, it)| it.other_names.contains(name)).map(|it| it.0);
+    let folder = folders.get(name).or(existing).or(former).cloned();
+    let folder = folder.ok_or_else(|| BackupError::UnknownBucket(name.clone()))?;
+    let other_name = (folder != *name).then(|| name.clone());
+    let consent = consents.entry(folder).or_default();
+    consent.other_names.extend(other_name);
+    Ok(consent)
 }
 
 /// The start time of a run; empty if the run's file is damaged. Two disks both have a run 7, but

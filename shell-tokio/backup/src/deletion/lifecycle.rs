@@ -9,26 +9,38 @@
 //! present time does not count: a stolen object would otherwise be excused some weeks later, and
 //! its last copy would expire although the owner has never answered.
 //!
-//! A rule with a `Date` excuses nothing. A thief could set a date so far ahead that all kept runs
-//! have stored the rule by then, and that date would wipe the whole bucket at once.
+//! A thief could also set a rule that is due so far ahead that all kept runs have stored it by
+//! then. So a rule excuses only objects that were written after the backup first saw it. A rule
+//! with a `Date` excuses nothing, because it wipes the whole bucket at once.
+//!
+//! A rule for noncurrent versions excuses purged versions in the same way.
 
 use std::{collections::BTreeMap, ops::Range};
 
-use mews_admin_api::api::ObjectRecord;
-use mews_base::time::Timestamp;
+use mews_base::{date, time::Timestamp};
 use mews_domain::lifecycle::{ItemKind, LifecycleItem, find_due_rule};
 use mews_s3::bucket::document::parse_lifecycle_rules;
 use mews_store::table::lifecycle::{Expiration, LifecycleRule};
 
+use super::spans::{Span, Succession};
 use crate::kept::LifecyclePeriod;
 
 /// The lifecycle rules that the runs have stored for one bucket. The default has none.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct StoredRules {
-    /// Ranges of run numbers, the oldest first, each with the rules of those runs.
-    periods: Vec<(Range<u64>, Vec<LifecycleRule>)>,
+    /// The oldest first.
+    periods: Vec<RulePeriod>,
     /// When each run has ended, by its number.
     end_times: BTreeMap<u64, Timestamp>,
+}
+
+/// The runs that have stored one configuration.
+#[derive(Clone)]
+struct RulePeriod {
+    runs: Range<u64>,
+    rules: Vec<LifecycleRule>,
+    /// When the backup first saw the rules. `None` if the bucket had them from the beginning.
+    since: Option<Timestamp>,
 }
 
 impl StoredRules {
@@ -39,59 +51,79 @@ impl StoredRules {
         for (index, period) in stored.iter().enumerate() {
             let end = stored.get(index + 1).map_or(u64::MAX, |next| next.first_run);
             if let Some(mut rules) = period.document.as_deref().and_then(parse_lifecycle_rules) {
-                rules.retain(|rule| matches!(rule.expiration, Some(Expiration::Days(_))));
-                periods.push((period.first_run..end, rules));
+                for rule in &mut rules {
+                    rule.expiration.take_if(|it| matches!(it, Expiration::Date(_)));
+                }
+                let runs = period.first_run..end;
+                periods.push(RulePeriod { runs, rules, since: period.since });
             }
         }
         Self { periods, end_times }
     }
 
-    /// Takes the `runs` that had a vanished object, and returns those whose rules do not excuse it.
-    /// `gone_in_run` is the run that has found the object gone.
+    /// Takes the `runs` that had the vanished version of a span, and returns those whose rules do
+    /// not excuse it. `gone_in_run` is the run that has found the version gone.
     pub fn list_unexcused_runs(
         &self,
-        object: &ObjectRecord,
+        span: &Span<'_>,
         runs: Range<u64>,
         gone_in_run: u64,
     ) -> Vec<Range<u64>> {
-        // If the file of that run is lost, the end of the run before it counts, which excuses less.
-        let noticed = self.end_times.range(..=gone_in_run).next_back().map(|(_, end)| *end);
         let mut unexcused = Vec::new();
         let mut start = runs.start;
-        for (period, rules) in &self.periods {
-            let overlaps = period.start < runs.end && start < period.end;
-            if overlaps && noticed.is_some_and(|time| is_due(object, rules, time)) {
-                unexcused.push(start..period.start);
-                start = period.end;
+        for period in &self.periods {
+            let overlaps = period.runs.start < runs.end && start < period.runs.end;
+            if overlaps && self.excuses(period, span, gone_in_run) {
+                unexcused.push(start..period.runs.start);
+                start = period.runs.end;
             }
         }
         unexcused.push(start..runs.end);
         unexcused.retain(|range| !range.is_empty());
         unexcused
     }
-}
 
-/// Whether one of these rules lets an object expire at or before `time`.
-fn is_due(object: &ObjectRecord, rules: &[LifecycleRule], time: Timestamp) -> bool {
-    let Some(since) = mews_base::date::parse_iso8601(object.modified.as_bytes()) else {
-        return false;
-    };
-    let item = LifecycleItem {
-        kind: ItemKind::Current,
-        key: object.key.as_bytes(),
-        size: Some(object.size),
-        tags: Some(&object.tags),
-        since,
-    };
-    find_due_rule(rules, &item).is_some_and(|due| due.at <= time)
+    /// Whether the version of a span was written under these rules, and was due when it vanished.
+    fn excuses(&self, period: &RulePeriod, span: &Span<'_>, gone_in_run: u64) -> bool {
+        let object = &span.entry.object;
+        let Some(written) = date::parse_iso8601(object.modified.as_bytes()) else { return false };
+        if period.since.is_some_and(|since| written < since) {
+            return false;
+        }
+        let (kind, since) = match span.succession {
+            None => (ItemKind::Current, written),
+            Some(Succession { replaced, newer }) => {
+                // Without a known successor, the version was still current in the run before.
+                let last_seen = || self.find_end_time(gone_in_run.saturating_sub(1));
+                let Some(replaced) = replaced.or_else(last_seen) else { return false };
+                // One of the newer versions is the current one.
+                (ItemKind::Noncurrent { newer: newer.saturating_sub(1) }, replaced.max(written))
+            }
+        };
+        let item = LifecycleItem {
+            kind,
+            key: object.key.as_bytes(),
+            size: Some(object.size),
+            tags: Some(&object.tags),
+            since,
+        };
+        let due = find_due_rule(&period.rules, &item);
+        due.zip(self.find_end_time(gone_in_run)).is_some_and(|(due, noticed)| due.at <= noticed)
+    }
+
+    /// If the file of the run is lost, the end of the run before it counts.
+    fn find_end_time(&self, run: u64) -> Option<Timestamp> {
+        self.end_times.range(..=run).next_back().map(|(_, end)| *end)
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use mews_base::date;
+    use mews_admin_api::api::ObjectRecord;
     use mews_domain::lifecycle::DAY_MILLIS;
 
     use super::*;
+    use crate::format::Entry;
 
     #[test]
     fn rule_excuses_only_due_objects_and_only_in_the_runs_that_have_stored_it() {
@@ -101,7 +133,7 @@ mod tests {
         // Only the runs 3 and 4 have the rule. The object is from day 10, and was in the runs 1 to
         // 6.
         let stored = [(1, None), (3, Some(rule)), (5, None)].map(|(first_run, document)| {
-            LifecyclePeriod { first_run, document: document.map(str::to_owned) }
+            LifecyclePeriod { first_run, document: document.map(str::to_owned), since: None }
         });
         let modified = date::to_iso8601(Timestamp(10 * DAY_MILLIS));
         for (key, day_of_run_7, unexcused) in [
@@ -117,7 +149,9 @@ mod tests {
             let end_times =
                 [(7, day_of_run_7), (8, 99)].map(|(run, day)| (run, Timestamp(day * DAY_MILLIS)));
             let rules = StoredRules::parse(&stored, end_times.into());
-            let found = rules.list_unexcused_runs(&object, 1..7, 7);
+            let entry = &Entry { object, ..Entry::default() };
+            let span = Span { entry, from: 1, until: Some(7), vanishing: None, succession: None };
+            let found = rules.list_unexcused_runs(&span, 1..7, 7);
             let found: Vec<_> = found.into_iter().map(|runs| (runs.start, runs.end)).collect();
             assert_eq!(found, unexcused, "{key} on day {day_of_run_7}");
         }

@@ -7,14 +7,17 @@
 
 mod answer;
 mod lifecycle;
+mod purges;
 mod spans;
 mod survey;
 
-pub use answer::{Answer, apply_answers};
+pub use answer::{
+    Answer, apply_answers, bind_turnover_to_buckets, end_turnover_of_vanished_buckets,
+};
 use lifecycle::StoredRules;
 use mews_admin_api::api::BackupDeletion;
 use mews_base::time::Timestamp;
-use survey::Survey;
+use survey::{Loss, Survey};
 
 use crate::{
     catalog::{self, Catalog},
@@ -48,8 +51,7 @@ pub fn list_open_deletions(
 ) -> Result<OpenDeletions, BackupError> {
     let mut deletions = OpenDeletions::default();
     for bucket in catalog::list_buckets(folder)? {
-        let consent = identity.consents.get(&bucket).copied().unwrap_or_default();
-        match survey_bucket(folder, &bucket, consent, kept) {
+        match survey_bucket(folder, &bucket, identity, kept) {
             Ok(found) => deletions.found.extend(found),
             Err(error) => deletions.unreadable = Some(error),
         }
@@ -87,9 +89,10 @@ pub fn ask_about_deletions(
 fn survey_bucket(
     folder: &Folder,
     bucket: &str,
-    consent: Consent,
+    identity: &Identity,
     kept: &KeptRuns,
 ) -> Result<Option<OpenDeletion>, BackupError> {
+    let consent = identity.consents.get(bucket).cloned().unwrap_or_default();
     if consent.turns_over {
         return Ok(None);
     }
@@ -98,12 +101,21 @@ fn survey_bucket(
         return Ok(None);
     }
     let rules = StoredRules::parse(kept.list_lifecycles(bucket), kept.end_times.clone());
-    let mut survey = Survey::new(consent, rules);
+    // A purge that an earlier release has noticed counts as agreed.
+    let before_purges = identity.purges_from_run.map_or(u64::MAX, |run| run.saturating_sub(1));
+    let agreed_run = consent.agreed_run.max(before_purges);
+    let mut all_versions = Survey::new(Consent { agreed_run, ..consent.clone() }, rules.clone());
+    let mut current_versions = Survey::new(consent, rules);
     let mut reader = catalog.read_keys("");
     while let Some(entries) = reader.next_key()? {
-        survey.add_key(&entries);
+        current_versions.add_key(&entries, &spans::list_spans(&entries));
+        all_versions.add_key(&entries, &purges::list_content_spans(&entries));
     }
-    let Some(loss) = survey.find_loss(kept.find_oldest(bucket)) else { return Ok(None) };
+    let full_listings = kept.list_full_listings(bucket);
+    let find_loss = |survey: Survey| survey.find_loss(kept.find_oldest(bucket), &full_listings);
+    let Some(loss) = choose_loss(find_loss(current_versions), find_loss(all_versions)) else {
+        return Ok(None);
+    };
     let shown = BackupDeletion {
         bucket: bucket.to_owned(),
         objects: loss.keys,
@@ -113,4 +125,17 @@ fn survey_bucket(
         dir: None,
     };
     Ok(Some(OpenDeletion { shown, first_run: loss.first_run }))
+}
+
+/// A bucket has one question at a time. The loss of `current` objects comes first, but the runs
+/// with the `purged` versions stay, too.
+fn choose_loss(current: Option<Loss>, purged: Option<Loss>) -> Option<Loss> {
+    match (current, purged) {
+        (Some(current), Some(purged)) => {
+            Some(Loss { first_run: current.first_run.min(purged.first_run), ..current })
+        }
+        (current, None) => current,
+        // A question without objects is about purged versions: see `BackupDeletion::is_purge`.
+        (None, Some(purged)) => Some(Loss { keys: 0, ..purged }),
+    }
 }

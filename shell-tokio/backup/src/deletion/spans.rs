@@ -1,9 +1,9 @@
 //! Works out which content a key had in which runs, and what became of each content.
 //!
 //! A *run* is one execution of the backup, and an *entry* is its record of one version. A *span* is
-//! a range of runs in which one version was the current one of its key. Only current versions
-//! matter to the owner: in a versioned bucket, a delete marker hides an object as well as a
-//! deletion does. For example, a key with the contents A, B, nothing, and A again has these spans:
+//! a range of runs in which one version was the current one of its key. So in a versioned bucket,
+//! a delete marker ends a span as a deletion does. For example, a key with the contents A, B,
+//! nothing, and A again has these spans:
 //!
 //! | runs | content | what became of it |
 //! |---|---|---|
@@ -12,6 +12,8 @@
 //! | from 6 on | A | still there |
 
 use std::collections::BTreeSet;
+
+use mews_base::time::Timestamp;
 
 use crate::format::{Entry, has_content};
 
@@ -24,6 +26,18 @@ pub struct Span<'a> {
     pub until: Option<u64>,
     /// `None` if the key has had the same content ever since.
     pub vanishing: Option<Vanishing>,
+    /// `None` for the span of a current version. The module `purges` has the other kind of span.
+    pub succession: Option<Succession>,
+}
+
+/// The newer versions of a key, in the run that has found a version purged. A lifecycle rule for
+/// noncurrent versions depends on them.
+#[derive(Clone, Copy, Default)]
+pub struct Succession {
+    /// When the next version was written. `None` if no run has seen one.
+    pub replaced: Option<Timestamp>,
+    /// The number of newer versions and delete markers that the store still has.
+    pub newer: u32,
 }
 
 impl<'a> Span<'a> {
@@ -38,7 +52,7 @@ impl<'a> Span<'a> {
     }
 
     /// The ETag and the size, which are equal for two versions with the same bytes.
-    fn identify_content(&self) -> (&'a str, u64) {
+    pub fn identify_content(&self) -> (&'a str, u64) {
         (&self.entry.object.etag, self.entry.object.size)
     }
 }
@@ -82,6 +96,13 @@ fn find_vanishing(span: &Span<'_>, next: Option<&Span<'_>>, is_back: bool) -> Op
     }
 }
 
+/// The first run in which an entry counts. An entry that was both copied and found gone in the
+/// key's first run is fleeting. Its span begins one run earlier, so that the span is not empty.
+pub fn find_span_start(entry: &Entry, first_run_of_key: Option<u64>) -> u64 {
+    let is_fleeting = entry.gone_in_run == first_run_of_key;
+    if is_fleeting { entry.first_run.saturating_sub(1) } else { entry.first_run }
+}
+
 /// The beginning or the end of an entry. Within one run, beginnings sort before ends.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
@@ -95,11 +116,7 @@ fn list_current_entries(entries: &[Entry]) -> Vec<Span<'_>> {
     let first_run_of_key = entries.iter().map(|entry| entry.first_run).min();
     let mut events = Vec::new();
     for (position, entry) in entries.iter().enumerate() {
-        // An entry that was both copied and found gone in the key's first run is fleeting. Its span
-        // begins one run earlier, so that the span is not empty.
-        let is_fleeting = entry.gone_in_run == first_run_of_key;
-        let from = if is_fleeting { entry.first_run.saturating_sub(1) } else { entry.first_run };
-        events.push((from, Event::Appears, position));
+        events.push((find_span_start(entry, first_run_of_key), Event::Appears, position));
         if let Some(gone) = entry.gone_in_run {
             events.push((gone, Event::Disappears, position));
         }
@@ -116,7 +133,8 @@ fn list_current_entries(entries: &[Entry]) -> Vec<Span<'_>> {
         let until = events.get(index + 1).map(|(next_run, ..)| *next_run);
         let is_last_event_of_run = until != Some(run);
         if is_last_event_of_run && let Some(current) = existing.last() {
-            spans.push(Span { entry: &entries[*current], from: run, until, vanishing: None });
+            let entry = &entries[*current];
+            spans.push(Span { entry, from: run, until, vanishing: None, succession: None });
         }
     }
     spans

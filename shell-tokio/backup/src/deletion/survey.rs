@@ -11,12 +11,15 @@
 //! "Most" means more than half of the objects, or more than half of the bytes: the originals of a
 //! gallery may be few among their thumbnails. An object that a lifecycle rule has removed on time
 //! counts among the objects of its runs, but not as vanished.
+//!
+//! Each bucket has two surveys. One counts the current versions, and the other all versions, of
+//! which the purged ones have vanished.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     lifecycle::StoredRules,
-    spans::{Vanishing, list_spans},
+    spans::{Span, Vanishing},
 };
 use crate::format::{Consent, Entry};
 
@@ -124,14 +127,15 @@ impl Survey {
         Self { consent, rules, ..Self::default() }
     }
 
-    /// Counts one key. `entries` are all its versions in the catalog, also the deleted ones.
-    pub fn add_key(&mut self, entries: &[Entry]) {
+    /// Counts one key. `entries` are all its versions in the catalog, also the deleted ones, and
+    /// `spans` are the spans of those that this survey counts.
+    pub fn add_key(&mut self, entries: &[Entry], spans: &[Span<'_>]) {
         for gone in entries.iter().filter_map(|entry| entry.gone_in_run) {
             let last_run = gone.saturating_sub(1);
             self.oldest_run = Some(self.oldest_run.map_or(last_run, |oldest| oldest.min(last_run)));
         }
         let mut latest_loss: Option<u64> = None;
-        for span in list_spans(entries) {
+        for span in spans {
             // The backup has no copy of this version, so there is nothing to protect.
             if span.entry.content_file().is_none() {
                 continue;
@@ -148,9 +152,8 @@ impl Survey {
             if vanishing.run <= self.consent.agreed_run {
                 continue;
             }
-            let object = &span.entry.object;
-            let loss = self.count_loss(object.size, vanishing);
-            for runs in self.rules.list_unexcused_runs(object, span.from..until, vanishing.run) {
+            let loss = self.count_loss(span.entry.object.size, vanishing);
+            for runs in self.rules.list_unexcused_runs(span, span.from..until, vanishing.run) {
                 self.add_to_runs(loss, runs.start, Some(runs.end));
                 if loss.missing > 0 {
                     latest_loss = latest_loss.max(Some(vanishing.run));
@@ -194,8 +197,9 @@ impl Survey {
         counts
     }
 
-    /// The verdict, once all keys are added. `first_kept` is the oldest run that has not expired.
-    pub fn find_loss(&self, first_kept: u64) -> Option<Loss> {
+    /// The verdict, once all keys are added. `first_kept` is the oldest run that has not expired,
+    /// and `full_listings` are the runs that have listed the bucket to its end.
+    pub fn find_loss(&self, first_kept: u64, full_listings: &BTreeSet<u64>) -> Option<Loss> {
         let (&noticed_in_run, _) = self.keys_by_run.last_key_value()?;
         // For a run that has expired, the catalog lists only the objects that have survived. The
         // counts of such a run would mislead, so the comparison begins after it.
@@ -204,10 +208,11 @@ impl Survey {
         let mut affected: Vec<(u64, i64)> = Vec::new();
         let counts_by_run = self.list_counts();
         let (_, present) = counts_by_run.last()?;
-        for &[(_, counts), (next_run, next_counts)] in counts_by_run.array_windows() {
-            // These counts hold for each run from the previous change up to `next_run`,
-            // exclusively. The last of those runs stands for all of them.
-            let run = next_run - 1;
+        for &[(from, counts), (next_run, next_counts)] in counts_by_run.array_windows() {
+            // These counts hold for each run in this range, and the last one stands for all. A full
+            // listing is preferred, because the restore of an interrupted run exits with 1.
+            let full = full_listings.range(from..next_run).next_back();
+            let run = full.filter(|run| **run >= oldest_complete).map_or(next_run - 1, |run| *run);
             if run >= oldest_complete && needs_answer(&counts, &next_counts, present) {
                 affected.push((run, counts.missing));
             }
@@ -224,6 +229,7 @@ mod tests {
     use mews_admin_api::api::ObjectRecord;
 
     use super::*;
+    use crate::deletion::spans::list_spans;
 
     /// The content, the first run, and the run that has found it gone. The content `-` is a delete
     /// marker, and the last number is 0 for a version that the store still has.
@@ -258,9 +264,10 @@ mod tests {
         let mut survey = Survey::new(consent, StoredRules::default());
         for (count, versions) in groups {
             let entries: Vec<_> = versions.iter().map(to_entry).collect();
-            (0..*count).for_each(|_| survey.add_key(&entries));
+            (0..*count).for_each(|_| survey.add_key(&entries, &list_spans(&entries)));
         }
-        survey.find_loss(1).map(|loss| [loss.keys, loss.restore_run, loss.first_run])
+        let loss = survey.find_loss(1, &BTreeSet::new());
+        loss.map(|loss| [loss.keys, loss.restore_run, loss.first_run])
     }
 
     #[test]

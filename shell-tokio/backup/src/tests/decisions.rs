@@ -9,6 +9,11 @@ fn list_photos(range: std::ops::Range<u32>) -> String {
     range.map(|at| format!(" p{at}=content{at}")).collect()
 }
 
+/// Like [`list_photos`], after a rule with `Days` has put a delete marker on each photo.
+fn list_expired_photos(range: std::ops::Range<u32>) -> String {
+    range.map(|at| format!(" p{at}=content{at},-")).collect()
+}
+
 /// A store with objects such as `a=old,new b=x`: the key `a` with two versions, and `b` with one.
 fn build_store(words: &str) -> MemoryStore {
     MemoryStore { listed: parse_objects(words), ..MemoryStore::default() }
@@ -277,7 +282,8 @@ fn lifecycle_rule_excuses_a_deletion_only_if_the_earlier_runs_have_stored_it() {
         // The objects of these tests are from day 19,675, so they are due.
         let mut bench = Bench { day: 20_000, ..Bench::new() };
         let mut report = RunReport::default();
-        for (run, words) in (1..).zip([list_photos(0..20), list_photos(0..20), String::new()]) {
+        let listings = [list_photos(0..20), list_photos(0..20), list_expired_photos(0..20)];
+        for (run, words) in (1..).zip(listings) {
             bench.day += 1;
             let mut options = bench.options();
             if run >= first_run_with_rule {
@@ -312,7 +318,7 @@ fn question_stays_open_when_the_stolen_objects_would_have_become_due() {
     run_with_rule(&mut bench, &list_photos(0..20), "<Days>4</Days>");
     for day in 2..12 {
         let report = run_with_rule(&mut bench, "", "<Days>4</Days>");
-        assert_eq!(report.deletions.len(), 1, "day {day}");
+        assert_eq!(Vec::from_iter(report.deletions.iter().map(|it| it.objects)), [20], "day {day}");
     }
     assert_eq!(bench.count_version_files(), 20);
 }
@@ -320,8 +326,8 @@ fn question_stays_open_when_the_stolen_objects_would_have_become_due() {
 #[test]
 fn few_early_deletions_raise_no_question_once_the_rule_has_removed_the_rest() {
     let mut bench = Bench { day: DAY_OF_UPLOADS, ..Bench::new() };
-    for photos in [0..30, 0..20, 0..0] {
-        let report = run_with_rule(&mut bench, &list_photos(photos), "<Days>2</Days>");
+    for photos in [list_photos(0..30), list_photos(0..20), list_expired_photos(0..20)] {
+        let report = run_with_rule(&mut bench, &photos, "<Days>2</Days>");
         assert_eq!(report.deletions.len(), 0);
     }
 }
@@ -331,7 +337,7 @@ fn lifecycle_rule_with_a_date_excuses_nothing() {
     let mut bench = Bench { day: 20_000, ..Bench::new() };
     let date = "<Date>2024-01-01T00:00:00Z</Date>";
     run_with_rule(&mut bench, &list_photos(0..20), date);
-    assert_eq!(run_with_rule(&mut bench, "", date).deletions.len(), 1);
+    assert_eq!(run_with_rule(&mut bench, &list_expired_photos(0..20), date).deletions.len(), 1);
 }
 
 #[test]

@@ -48,7 +48,7 @@ fn record_sample(release: Release, sample: &Path) {
     copy_folder(Path::new(&backup), sample);
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+pub(super) fn copy_folder(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-r").args([from, to]).status().expect("cp runs").success());
 }
 
@@ -93,7 +93,8 @@ fn check_sample_with_open_question(release: Release) {
     check_and_continue_sample(&site, backup.clone());
 
     // The release has asked about this bucket in its second run.
-    assert_eq!(site.json(&["backup", &backup])["deletions"][0]["bucket"], "emptied");
+    let deletions = site.json(&["backup", &backup])["deletions"].take();
+    assert!(deletions[0]["bucket"] == "emptied" && deletions[1].is_null(), "{deletions}");
     site.expect(
         &["restore", &backup, "--bucket", "emptied", "--at", "1", "--diff"],
         1,

@@ -4,6 +4,7 @@ mod continued;
 mod damaged_row;
 mod disks;
 mod exclude;
+mod last_copies;
 mod lost;
 mod pages;
 pub(crate) mod random;

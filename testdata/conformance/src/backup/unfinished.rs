@@ -55,8 +55,10 @@ fn failed_objects_stay_in_the_backup_until_the_bucket_is_kept() {
     bucket.send_ok("DELETE", ("c", ""), &[], b"");
     site.run_ok(&["bucket", "set-quotas", BUCKET, "--max-objects", "1"]);
     site.expect(&["restore", &backup, "--objects-only", "--yes"], 1, "stays unfinished");
+    site.run_ok(&["bucket", "set-quotas", BUCKET, "--max-objects", "3"]);
+    bucket.put("new", b"content");
     let report = site.json(&["backup", &backup]);
-    assert_eq!([&report["retired"], &report["retained"]], [0, 1]);
+    assert_eq!([&report["retired"], &report["retained"], &report["copied"]], [0, 1, 1]);
 
     let remedy = wait_for_question(&site, "unfinished-restore");
     assert_eq!(remedy["choices"][0]["command"], format!("mews restore {backup} OPTIONS"));
