@@ -12,7 +12,7 @@
 //! beside `readme` on exFAT.
 
 use std::{
-    fs::{File, Metadata},
+    fs::{File, FileTimes, Metadata},
     io::{self, ErrorKind, Write},
     time::{Duration, SystemTime},
 };
@@ -41,6 +41,11 @@ const TIME_SLACK: Duration = Duration::from_secs(2);
 fn file_time(object: &ObjectRecord) -> SystemTime {
     let shown = mews_base::date::round_to_second(format::parse_time(&object.modified));
     SystemTime::UNIX_EPOCH + Duration::from_millis(shown.0)
+}
+
+/// Sets the time of access, too, because exfat-fuse silently ignores a modification time alone.
+pub fn set_file_time(file: &File, time: SystemTime) -> io::Result<()> {
+    file.set_times(FileTimes::new().set_accessed(time).set_modified(time))
 }
 
 /// Whether `found` is an ordinary file with the size of this version.
@@ -202,7 +207,7 @@ impl KeyFetcher<'_> {
         let is_right = verifier.matches_file(&self.root.join(file), drop).unwrap_or(false);
         if is_right && has_wrong_time {
             let time = file_time(object);
-            self.root.attempt("write", file, |path| File::open(path)?.set_modified(time))?;
+            self.root.attempt("write", file, |path| set_file_time(&File::open(path)?, time))?;
         }
         Ok(is_right)
     }
@@ -231,7 +236,7 @@ impl KeyFetcher<'_> {
                 return Err(error);
             }
         };
-        match file.set_modified(file_time(object)) {
+        match set_file_time(&file, file_time(object)) {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                 return Err(StageError::Fatal(BackupError::NoFileTimes(root.path.clone())));
             }

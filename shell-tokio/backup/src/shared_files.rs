@@ -6,15 +6,20 @@
 //! knows which names it takes for equal, so the first run on such a disk creates each name as an
 //! empty file in a temporary tree. If a name exists there already, an earlier key has that file.
 
-use std::{fs::File, io::ErrorKind};
+use std::{
+    fs::File,
+    io::{self, ErrorKind},
+    time::Duration,
+};
 
 use crate::{
     catalog::{self, Catalog, KeyChanges},
     content::{ContentFacts, ContentVerifier},
     durable::{Root, parent_of},
     error::BackupError,
+    fetch::set_file_time,
     folder::Folder,
-    format::{self, Entry, Identity, MissingReason},
+    format::{self, Entry, Identity, MissingReason, STAGING_DIR},
     journal::Journal,
     names::{list_equal_names, mirror_file},
 };
@@ -49,11 +54,15 @@ fn separate_in_bucket(folder: &Folder, bucket: &str) -> Result<(), BackupError> 
         let Some((entry, file)) = files.find(|(_, file)| format::is_in_tree(file)) else {
             continue;
         };
-        if !is_file_of_earlier_key(&folder.root, file)? {
-            continue;
+        match is_file_of_earlier_key(&folder.root, file) {
+            Ok(true) => {}
+            Ok(false) => continue,
+            // The disk refuses this name, so the move has left the file out.
+            Err(error) if error.is_local() => continue,
+            Err(error) => return Err(error),
         }
         let mut journal = Journal::default();
-        let own_file = plan_takeover(&folder.root, bucket, entry, file, &mut journal)?;
+        let own_file = stage_own_copy(&folder.root, bucket, entry, file, &mut journal)?;
         let mut changed = entries.clone();
         for entry in changed.iter_mut().filter(|entry| entry.content_file() == Some(file)) {
             entry.file.clone_from(&own_file);
@@ -62,7 +71,7 @@ fn separate_in_bucket(folder: &Folder, bucket: &str) -> Result<(), BackupError> 
             }
         }
         let changes = KeyChanges::from([(entry.object.key.clone(), changed)]);
-        journal.enter = catalog.stage_changes(changes)?;
+        journal.enter.extend(catalog.stage_changes(changes)?);
         journal.commit(&folder.root)?;
     }
     Ok(())
@@ -70,10 +79,6 @@ fn separate_in_bucket(folder: &Folder, bucket: &str) -> Result<(), BackupError> 
 
 /// Creates the name of a key's file in the temporary tree. Returns true if it was there already.
 fn is_file_of_earlier_key(root: &Root, file: &str) -> Result<bool, BackupError> {
-    // The move has left out the names that this disk refuses, so an error means no file.
-    if !root.join(file).symlink_metadata().is_ok_and(|found| found.is_file()) {
-        return Ok(false);
-    }
     let mirror = mirror_file(file);
     root.create_folders(parent_of(&mirror))?;
     root.attempt("create", &mirror, |path| match File::create_new(path) {
@@ -82,9 +87,12 @@ fn is_file_of_earlier_key(root: &Root, file: &str) -> Result<bool, BackupError> 
     })
 }
 
-/// If the shared `file` has the content of `entry`, plans its move out of the earlier key's place,
-/// and returns its new path. Otherwise, the file stays with the earlier key.
-fn plan_takeover(
+/// If the shared `file` has the content of `entry`, stages a copy of it, and returns the path that
+/// the `journal` gives to that copy.
+///
+/// The file itself stays with the earlier key. If it moved, a FUSE driver could still show it under
+/// one spelling, and let the other key take the name again.
+fn stage_own_copy(
     root: &Root,
     bucket: &str,
     entry: &Entry,
@@ -93,14 +101,22 @@ fn plan_takeover(
 ) -> Result<Option<String>, BackupError> {
     let facts = ContentFacts::of(entry);
     let verifier = ContentVerifier::new(&entry.object, &facts);
-    if root.attempt_if_present("read", file, |path| verifier.matches_file(path, drop))?
-        != Some(true)
-    {
+    // A file that is missing or unreadable is copied again like one with wrong bytes.
+    if !verifier.matches_file(&root.join(file), drop).unwrap_or(false) {
         return Ok(None);
     }
-    let own_file = format::version_file(&format::identify_content(bucket, &entry.object));
-    // A rename in `leave` counts as done if its destination exists.
-    root.remove_file(&own_file)?;
-    journal.leave.push((file.to_owned(), own_file.clone()));
+    let content_id = format::identify_content(bucket, &entry.object);
+    let staged = format!("{STAGING_DIR}/{content_id}");
+    root.attempt("copy", file, |path| {
+        let mut shared = File::open(path)?;
+        let mut copy = File::create(root.join(&staged))?;
+        io::copy(&mut shared, &mut copy)?;
+        root.sync_staged_file(&copy)?;
+        // The two objects may have one size and time. A wrong time makes the run read the file for
+        // the earlier key, instead of trusting it.
+        set_file_time(&shared, shared.metadata()?.modified()? - Duration::from_hours(1))
+    })?;
+    let own_file = format::version_file(&content_id);
+    journal.enter.push((staged, own_file.clone()));
     Ok(Some(own_file))
 }

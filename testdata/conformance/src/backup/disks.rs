@@ -102,6 +102,8 @@ fn keys_share_no_file_after_a_move_to_exfat() {
     let disk = MountedImage::create_exfat(32);
     let mut copy = Command::new("rsync");
     run_program(copy.args(["--recursive", "--times"]).arg(first.path().join("")).arg(&disk.point));
+    // For a second, FUSE goes on showing each file as rsync has written it under that spelling.
+    std::thread::sleep(std::time::Duration::from_secs(2));
 
     let backup = disk.point.to_str().unwrap();
     site.expect(&["backup", backup], 0, "The backup is complete: 7 objects");
