@@ -254,8 +254,8 @@ codes! {
         way: Ask(Question::Backup, "Check its schedule and its disk, then run it again. If it now \
             runs less often, add `--overdue-after`. If it is no longer in use, run `mews fix`.");
     BACKUP_DELETION = "backup-deletion": Warning, Soon, Own, Sound,
-        meaning: "Most of a bucket was deleted or overwritten. A backup keeps those objects until \
-            you confirm the deletion.",
+        meaning: "Most of the objects or versions in a bucket were deleted or overwritten. A \
+            backup keeps them until you confirm the deletion.",
         way: Ask(Question::Deletion, "If this was intentional, run `mews fix`.");
     UNFINISHED_RESTORE = "unfinished-restore": Warning, Hours, Own, Sound,
         meaning: "A restore from a backup is still running, was interrupted, or could not copy \
