@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use mews_backup::{Folder, RunRecord, VerifyReport, verify_backup};
-use mews_base::{plural::format_count, size::BinarySize};
+use mews_base::{date, plural::format_count, size::BinarySize, time::Timestamp};
 use serde_json::{Value, json};
 
 use super::report::append_findings;
@@ -53,22 +53,38 @@ pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
     Ok(Output::with_page(json, page).with_failure(failure))
 }
 
+/// Prints the end of a run, so that `--at` selects that run by the text. A time without a fraction
+/// means the end of its second, so it gets one if the next run has ended within the same second.
+pub fn format_run_end(end: Timestamp, next_end: Option<Timestamp>) -> String {
+    let exact = date::to_iso8601(end);
+    let rounded = format_time(&exact);
+    let is_ambiguous = next_end.is_some_and(|next| format_time(&date::to_iso8601(next)) == rounded);
+    if is_ambiguous { exact } else { rounded }
+}
+
 /// Lists the runs that have not expired. Fails if the file of a run is damaged.
 pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
     let folder = Folder::open_for_reading(dir).map_err(Failure::failed)?;
     let mut rows = Vec::new();
     let mut json = Vec::new();
     let mut damage = Vec::new();
-    for number in folder.list_runs().map_err(Failure::failed)? {
-        let RunRecord {
-            started, finished, omissions, after_loss, buckets, expired_buckets, ..
-        } = match folder.read_run(number) {
+    let mut next_start = None;
+    let mut next_end = None;
+    // The newest run comes first, because an interrupted run ends when the next one begins.
+    for number in folder.list_runs().map_err(Failure::failed)?.into_iter().rev() {
+        let run = match folder.read_run(number) {
             Ok(run) => run,
             Err(error) => {
-                damage.push(error.to_string());
+                damage.insert(0, error.to_string());
                 continue;
             }
         };
+        let end = run.find_end(next_start);
+        let shown_end = end.map(|end| format_run_end(end, next_end));
+        (next_start, next_end) = (Some(run.start_time()), end);
+        let RunRecord {
+            started, finished, omissions, after_loss, buckets, expired_buckets, ..
+        } = run;
         // The totals are unknown if the run has not listed some bucket to its end.
         let objects: Option<u64> = buckets.iter().map(|state| state.objects).sum();
         let bytes = objects.map(|_| buckets.iter().map(|state| state.bytes).sum::<u64>());
@@ -80,7 +96,7 @@ pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         rows.push([
             number.to_string(),
-            format_time(&started),
+            or_dash(shown_end),
             buckets.len().to_string(),
             or_dash(objects.map(|count| count.to_string())),
             or_dash(bytes.map(|bytes| BinarySize(bytes).to_string())),
@@ -92,6 +108,7 @@ pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
             "run": number,
             "started": started,
             "finished": finished,
+            "ended": end.map(date::to_iso8601),
             "buckets": names,
             "expiredBuckets": expired,
             "objects": objects,
@@ -99,7 +116,9 @@ pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
             "result": result,
         }));
     }
-    let page = Page::new().table(["run", "started", "buckets", "objects", "size", "result"], rows);
+    rows.reverse();
+    json.reverse();
+    let page = Page::new().table(["run", "ended", "buckets", "objects", "size", "result"], rows);
     let failure = if damage.is_empty() { None } else { Some(damage.join("\n")) };
     Ok(Output::with_page(Value::Array(json), page).with_failure(failure))
 }

@@ -148,6 +148,15 @@ impl RunRecord {
     pub fn start_time(&self) -> Timestamp {
         parse_time(&self.started)
     }
+
+    /// The time after which the run has copied nothing. An interrupted run has recorded no end, so
+    /// it ends with `next_start`, the start of the next run. Without one, it has not ended.
+    pub fn find_end(&self, next_start: Option<Timestamp>) -> Option<Timestamp> {
+        match &self.finished {
+            Some(finished) => Some(parse_time(finished)),
+            None => next_start.map(|next_start| next_start.max(self.start_time())),
+        }
+    }
 }
 
 /// One bucket, as a run has recorded it.
@@ -167,6 +176,10 @@ pub struct BucketState {
     /// bucket had it in its first run, and in the runs of 0.10.0 and earlier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifecycle_since: Option<String>,
+    /// Whether a restore of the bucket was unfinished when it was copied. The run may then have the
+    /// very contents that this restore was to replace.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub during_restore: bool,
 }
 
 impl BucketState {

@@ -11,7 +11,7 @@ use std::{
     cell::OnceCell,
     collections::BTreeSet,
     sync::atomic::Ordering,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use mews_admin_api::api::BucketRecord;
@@ -87,6 +87,7 @@ pub fn run_backup(
     operator: &dyn Operator,
 ) -> Result<RunReport, BackupError> {
     let begun = Instant::now();
+    let begun_by_wall_clock = SystemTime::now();
     let mut identity = folder.identity.clone().ok_or(BackupError::ReadOnly)?;
     options.coverage = rollback::choose_coverage(&mut identity, options.coverage);
     let coverage = options.coverage;
@@ -113,6 +114,7 @@ pub fn run_backup(
     let started = options.find_start_time();
     for state in states.iter_mut().filter(|state| selected.contains(&state.folder)) {
         state.copied_in_run = report.run;
+        state.during_restore = unfinished.contains(&state.folder);
     }
     let mut record = RunRecord {
         number: report.run,
@@ -153,7 +155,10 @@ pub fn run_backup(
     identity.decrypts = run.decrypts.get() == Some(&true);
 
     if copied.is_ok() {
-        record.finished = Some(date::to_iso8601(started.after(begun.elapsed())));
+        // A restore relies on the run having nothing from after its end. Only the wall clock runs
+        // while a laptop sleeps, and only the monotonic clock is safe from being set back.
+        let elapsed = begun.elapsed().max(begun_by_wall_clock.elapsed().unwrap_or_default());
+        record.finished = Some(date::to_iso8601(started.after(elapsed)));
     }
     if copied.is_ok() && left_out.is_empty() {
         rollback::end_if_nothing_is_missing(&mut identity, &mut record, &mut report);
