@@ -53,6 +53,7 @@ mod verify;
 mod walk;
 
 pub use catalog::{Catalog, CatalogReader};
+pub use content::{ContentFacts, ContentVerifier};
 pub use context::Operator;
 pub use deletion::Answer;
 pub use error::BackupError;

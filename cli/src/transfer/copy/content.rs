@@ -1,5 +1,6 @@
 //! Compares contents by reading them, where the ETags alone cannot tell whether they are equal.
 
+use mews_backup::{ContentFacts, ContentVerifier};
 use mews_base::checksum::Algorithm;
 use mews_domain::digest::{self, Hasher};
 
@@ -57,6 +58,28 @@ pub async fn compare_plain_file(
     };
     file.equal_etag = if etag == copy.etag { Some(etag) } else { None };
     Ok(())
+}
+
+/// Fails if a version comes from a backup, and its file there is damaged or unreadable.
+pub async fn check_backup_file(
+    reader: &mut SourceReader<'_>,
+    key: &str,
+    version: &VersionInfo,
+) -> Result<(), CopyError> {
+    let file = version.listed.file.as_deref();
+    let Some(file) = file.filter(|file| file.is_from_backup && file.path.is_some()) else {
+        return Ok(());
+    };
+    let facts = ContentFacts::of(&file.entry);
+    let mut verifier = ContentVerifier::new(&file.entry.object, &facts);
+    reader.open_piece(key, version, Piece::Whole).await?;
+    while let Some(chunk) = reader.read_chunk().await? {
+        verifier.update(chunk);
+        // Reading a file never waits. Without a yield, the other tasks on this thread would time
+        // out.
+        smol::future::yield_now().await;
+    }
+    if verifier.finish().is_right { Ok(()) } else { Err(CopyError::damaged_backup()) }
 }
 
 /// Reads a version from the source and its copy from the cluster, and tells whether their bytes are

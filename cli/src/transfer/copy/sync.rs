@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    content::{compare_plain_file, has_equal_content},
+    content::{check_backup_file, compare_plain_file, has_equal_content},
     object::copy_version,
     only_missing,
     pair::SyncMode,
@@ -188,6 +188,10 @@ async fn append_versions(
     // Each write is conditional on the ETag of the key's current object; `None` if it has none.
     let current = target.last().filter(|current| !current.listed.is_marker);
     let mut current_etag = current.map(|current| current.listed.etag.clone());
+    // If the last version failed, an older one would stay current, and might be public.
+    if let (SyncMode::Copy, [_, .., last]) = (worker.mode, &missing[..]) {
+        check_backup_file(&mut worker.copier.source, key, last).await?;
+    }
     let count = missing.len();
     for (number, mut version) in (1..).zip(missing) {
         remove_forbidden_acl(worker, key, &mut version, target);
