@@ -79,7 +79,7 @@ def wait_for_daily_snapshot(machine):
 
 
 def undelete_bucket(folder, programs):
-    export, restore = EXPORT.splitlines()
+    export, restore, read = EXPORT.splitlines()
     with Network(folder, programs, HOMES) as machines:
         home = machines[0]
         create_cluster(machines, ROLES)
@@ -100,6 +100,7 @@ def undelete_bucket(folder, programs):
         home.run("mews bucket delete photos --force --yes")
         home.run(export.replace("/mnt/usb/rescue", "rescue").replace("2h", "0s") + " --config /etc/mews/mews.toml")
         home.run(restore.replace("/mnt/usb/rescue", "rescue") + " --yes")
+        home.run(read, expect="cat.jpg")
         wait_for_photo(machines[2])
         home.run("mews lost")
 

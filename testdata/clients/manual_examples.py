@@ -1,5 +1,6 @@
 """Stages the case that each page follows through, and compares the page's samples with the real output. For manual.py."""
 
+import re
 import time
 from datetime import UTC, datetime
 
@@ -64,6 +65,27 @@ def follow_backup_example(folder, programs):
 
         home.run(page.take("token create"))
         home.run(page.take("photos-test"), expect="Copied 5 objects")
+        garden = describe_photo("2026/garden.jpg")
+        assert home.read("garden.jpg") == garden
+
+        home.run(f"rm garden.jpg; {AWS} cp snow.jpg s3://photos/2026/garden.jpg")
+        home.run(page.take("--overwrite --objects-only").replace("--at 2d", "--at 0s --yes"))
+        assert home.read("garden.jpg") == garden
+
+        def take_table_command(part):
+            command = re.search(rf"`(mews restore DIR [^`]*{part})`", page.text)[1]
+            return command.replace("DIR", "/mnt/usb/mews") + " --yes"
+
+        home.run("mews bucket delete photos --force --yes")
+        home.run(take_table_command("--allow-access").replace("2d", "0s"))
+        backed_up = {*PHOTOS, "2026/snow.jpg"} - {"2026/cat.jpg"}
+        assert_stored(home, backed_up)
+
+        home.stop()
+        home.run("mv mews-data lost-data")
+        home.start("mewsd quickstart")
+        home.run(take_table_command("--keys"))
+        assert_stored(home, backed_up)
     for part in OFFSITE_BLOCKS:
         page.take(part)
     page.assert_all_taken()

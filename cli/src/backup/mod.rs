@@ -18,6 +18,8 @@ use std::{path::Path, time::Duration};
 
 pub use args::BackupArgs;
 use args::BackupCommand;
+pub use cluster::fetch_buckets;
+pub use inspect::format_run_end;
 use mews_backup::Folder;
 use run::Backup;
 pub use unfinished::strip_marks;

@@ -4,7 +4,10 @@ use argh::{ArgsInfo, FromArgs};
 
 use crate::{
     failure::Failure,
-    transfer::model::{exclusion::Exclusions, options::TransferOptions},
+    transfer::model::{
+        exclusion::Exclusions,
+        options::{AccessConsent, TransferOptions},
+    },
 };
 
 /// Import keys, buckets and objects from another S3 store. Later runs are incremental and copy only
@@ -113,6 +116,7 @@ macro_rules! source {
                     connections: self.connections,
                     diff: self.diff,
                     overwrite: self.overwrite,
+                    consent: AccessConsent::default(),
                     objects_only: false,
                     only_missing: false,
                     ignore_etags: self.ignore_etags,

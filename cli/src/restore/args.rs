@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use argh::{ArgsInfo, FromArgs};
+use mews_base::shell::quote;
 use mews_domain::bucket::name;
 
 use crate::{
@@ -26,6 +27,8 @@ pub const DEFAULT_CONNECTIONS: usize = 16;
     example = "Restore everything, including access keys:\n  {command_name} /mnt/usb/mews --keys",
     example = "Restore a folder as it was two days ago:\n  {command_name} /mnt/usb/mews \
                --bucket photos --prefix 2026/ --at 2d",
+    example = "Restore a deleted bucket with its permissions:\n  {command_name} /mnt/usb/mews \
+               --bucket photos --at 2d --allow-access",
     example = "Undo an attack without restoring the stolen key's access:\n  {command_name} \
                /mnt/usb/mews --at 2d --overwrite --objects-only",
     example = "Test a restore in a new private bucket:\n  {command_name} /mnt/usb/mews --bucket \
@@ -34,6 +37,10 @@ pub const DEFAULT_CONNECTIONS: usize = 16;
     note = "A restore never deletes objects from the cluster, and its plan lists everything that \
             will become public. Output lines starting with ! report remaining differences from the \
             backup.",
+    note = "Permissions, access keys and public access return without --allow-access only from \
+            the latest run, into a new store without objects. Otherwise, a terminal asks for \
+            consent. Without it, the restore copies the objects, lists the withheld access, and \
+            exits with 1.",
     note = "Not to be confused with `mewsd restore`, which replaces a node's database with a \
             snapshot.",
     error_code(0, "Objects and settings match the backup."),
@@ -54,8 +61,8 @@ pub struct RestoreArgs {
     #[argh(option)]
     pub prefix: Option<String>,
     /// backup run to restore: a run number, or a time such as 2026-12-24, 2026-12-24T18:00:00+01:00
-    /// or 2d (ago). A time selects the last run before it, and is in UTC unless it includes a time
-    /// zone (default: the latest run)
+    /// or 2d (ago). A time selects the last run that had ended by then, and is in UTC unless it
+    /// includes a time zone (default: the latest run)
     #[argh(option, arg_name = "run")]
     pub at: Option<String>,
     /// restore a single bucket under this name, without its permissions, public access, locks or
@@ -80,17 +87,20 @@ pub struct RestoreArgs {
     #[argh(switch)]
     pub diff: bool,
     /// resolve conflicts in favour of the backup: overwrite newer objects and changed settings.
-    /// This also reinstates revoked permissions and public access and, with --keys, access keys
-    /// that have since been rotated or deleted. In a terminal, you are asked to confirm such access
-    /// separately
+    /// Does not imply --allow-access
     #[argh(switch)]
     pub overwrite: bool,
+    /// also restore permissions and public access, even if they were revoked after the backup, and
+    /// objects that would become public. With --keys, this includes secrets that have since been
+    /// rotated or deleted
+    #[argh(switch)]
+    pub allow_access: bool,
     /// restore only objects, even with --overwrite: do not grant permissions, public access or
     /// ACLs, or change the settings of existing buckets. Settings that an attacker may have changed
     /// are reported
     #[argh(switch)]
     pub objects_only: bool,
-    /// skip the confirmation
+    /// skip the confirmation; does not imply --allow-access
     #[argh(switch)]
     pub yes: bool,
 }
@@ -108,7 +118,41 @@ impl RestoreArgs {
         if self.objects_only && self.keys {
             return Err(Failure::usage("--objects-only and --keys exclude each other"));
         }
+        if self.allow_access && (self.objects_only || self.lost) {
+            let reason = "--allow-access cannot be used with --objects-only or --lost";
+            return Err(Failure::usage(reason));
+        }
         Ok(())
+    }
+
+    /// Whether the restore is meant to bring permissions and public access back.
+    pub fn wants_access(&self) -> bool {
+        !self.objects_only && !self.lost && self.to.is_none()
+    }
+
+    /// This command for the run with another number. It has neither `--yes` nor `--allow-access`,
+    /// because the user has not seen the plan for that run.
+    pub fn format_command(&self, run: u64) -> String {
+        let mut command = format!("mews restore {} --at {run}", quote(&self.dir.to_string_lossy()));
+        for (option, values) in [
+            ("bucket", self.bucket.as_slice()),
+            ("prefix", self.prefix.as_slice()),
+            ("to", self.to.as_slice()),
+            ("exclude", self.exclude.as_slice()),
+        ] {
+            command.extend(values.iter().map(|value| format!(" --{option} {}", quote(value))));
+        }
+        for (switch, is_set) in [
+            (" --keys", self.keys),
+            (" --overwrite", self.overwrite),
+            (" --objects-only", self.objects_only),
+            (" --diff", self.diff),
+        ] {
+            if is_set {
+                command += switch;
+            }
+        }
+        command
     }
 
     /// Which objects of each bucket the restore copies. `only_missing` is that of the options.

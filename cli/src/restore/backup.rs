@@ -4,21 +4,28 @@
 //! A *run* is one execution of `mews backup`. Its file has a *state* for each bucket: the settings
 //! and permissions, and the name of the bucket's folder in the backup.
 
-use std::{collections::BTreeMap, rc::Rc};
+use std::rc::Rc;
 
-use mews_admin_api::api::{BucketRecord, GrantRecord, PrefixGrantRecord};
+use mews_admin_api::api::{
+    BucketRecord, GrantRecord, ListBucketRecordsResponse, PrefixGrantRecord,
+};
 use mews_backup::{BucketState, Folder, RunRecord};
 use mews_base::{plural::format_count, shell::quote};
 
 use super::{
     args::RestoreArgs,
+    consent::{RunOrigin, find_consent},
+    exposure,
     keys::select_keys,
     placement::{FolderContents, FolderKind},
-    run::{SelectedRun, add_stranded_buckets, advise_runs, note_omissions, select_run},
+    run::{
+        SelectedRun, add_stranded_buckets, advise_runs, check_overwrite, note_omissions,
+        read_earlier_runs, select_run,
+    },
 };
 use crate::{
-    admin::prefix::warn_of_odd_prefixes,
-    backup::strip_marks,
+    admin::{Client, prefix::warn_of_odd_prefixes},
+    backup::{fetch_buckets, strip_marks},
     failure::Failure,
     transfer::{
         model::{
@@ -26,6 +33,7 @@ use crate::{
             grant::{Grant, Permissions},
             inventory::{Inventory, InventoryBucket, InventoryKey},
             notes::Notes,
+            options::AccessConsent,
             setting::{LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK, Setting, SettingKind},
             source::{FileBucket, FileOrigin, ObjectSource},
             version::ObjectFeatures,
@@ -38,6 +46,7 @@ use crate::{
 /// Opens the backup, and describes what the arguments select from it. `target` is the cluster's
 /// inventory.
 pub fn read_backup(
+    client: &Client,
     args: &RestoreArgs,
     exclude: &Exclusions,
     target: &Inventory,
@@ -55,14 +64,27 @@ pub fn read_backup(
         inventory.notes = run_notes;
     }
     let number = run.record.number;
+    let store = fetch_buckets(client)?;
+    let origin = RunOrigin {
+        is_last_run: folder.find_last_run().map_err(Failure::failed)? == Some(number),
+        is_other_store: folder
+            .find_cluster_id(&run.record)
+            .is_some_and(|id| id != store.cluster_id),
+        has_target_objects: target.buckets.iter().any(InventoryBucket::may_have_objects),
+    };
+    let consent = find_consent(args, Some(origin));
     if args.keys {
-        inventory.keys =
-            select_keys(&folder, number, target, args.overwrite, &mut inventory.notes)?;
+        inventory.keys = select_keys(&folder, number, target, consent, &mut inventory.notes)?;
     }
-    let reader = RunReader { folder: &folder, run: &run, args, exclude, target };
+    let reader =
+        RunReader { folder: &folder, run: &run, args, exclude, target, store: &store, consent };
+    let mut restored = Vec::new();
     for state in states {
-        reader.add_bucket(state, &mut inventory);
+        if reader.add_bucket(state, &mut inventory)? {
+            restored.push(state);
+        }
     }
+    check_overwrite(&folder, &run, &restored, args)?;
     if !args.bucket.is_empty() {
         let buckets = &inventory.buckets;
         inventory.keys.retain(|key| buckets.iter().any(|bucket| bucket.mentions_key(&key.id)));
@@ -70,15 +92,10 @@ pub fn read_backup(
     if args.bucket.is_empty() {
         note_expired_buckets(&run.record, exclude, &mut inventory.notes);
     }
-    // The later runs show which access the owner has withdrawn since this run. With `--to` and
-    // `--objects-only`, the buckets get no access anyway, so those runs are not read.
-    let gives_no_access = args.to.is_some() || args.objects_only;
-    let later_states =
-        if gives_no_access { BTreeMap::new() } else { read_later_states(&folder, number)? };
     Ok(FolderContents {
         kind: if run.is_rebuilt { FolderKind::DamagedBackup } else { FolderKind::Backup },
         inventory,
-        later_states,
+        consent,
     })
 }
 
@@ -103,11 +120,15 @@ struct RunReader<'a> {
     exclude: &'a Exclusions,
     /// The inventory of the cluster.
     target: &'a Inventory,
+    /// The cluster's ID and its buckets, with their creators.
+    store: &'a ListBucketRecordsResponse,
+    consent: AccessConsent,
 }
 
 impl RunReader<'_> {
     /// Adds one bucket to the inventory, unless it is excluded, or would go into the wrong bucket.
-    fn add_bucket(&self, state: &BucketState, inventory: &mut Inventory) {
+    /// Returns whether it was added.
+    fn add_bucket(&self, state: &BucketState, inventory: &mut Inventory) -> Result<bool, Failure> {
         let args = self.args;
         let files = Rc::new(self.locate_files(state));
         let mut bucket = convert_state(state);
@@ -122,27 +143,51 @@ impl RunReader<'_> {
         if !args.lost {
             resolve_grants(&mut bucket, &mut inventory.keys, self.target);
         }
-        if !has_usable_name(&bucket, &inventory.keys) {
-            bucket.aliases.push(state.folder.replace('~', "-"));
+        // A restore that has withheld a bucket's access key has given it this name. The next one,
+        // which brings the key, must find the same bucket.
+        let spare_name = state.folder.replace('~', "-");
+        let has_spare_name = bucket.aliases.is_empty()
+            && self.target.buckets.iter().any(|other| other.aliases.contains(&spare_name));
+        if has_spare_name || !has_usable_name(&bucket, &inventory.keys) {
+            bucket.aliases.push(spare_name);
             bucket.notes.hint("it gets this name, because it has no other in the cluster");
         }
-        if self.exclude.excludes_bucket(&bucket.name(), &bucket.list_pattern_names()) {
-            return;
-        }
-        if args.to.is_none()
-            && let Some(heir) = self.find_heir_of_name(&bucket)
+        if self.exclude.excludes_bucket(&bucket.name(), &bucket.list_pattern_names())
+            || !self.admit_target(state, &bucket, &mut inventory.notes)
         {
-            return inventory.notes.report_omission(format!(
-                "bucket {}: the former bucket {} has this name now. Restore it with --bucket and --to",
-                state.folder, heir.folder
-            ));
+            return Ok(false);
         }
         if !args.lost {
+            if state.objects.is_none() && !self.run.is_rebuilt {
+                self.guard_unlisted_objects(state, &mut bucket)?;
+            }
             inventory
                 .notes
                 .append(format_args!("bucket {}", bucket.name()), &self.note_state(state, &files));
         }
         inventory.buckets.push(bucket);
+        Ok(true)
+    }
+
+    /// Keeps the objects of a bucket that the run has not fully listed as private as they were at
+    /// its last full listing.
+    fn guard_unlisted_objects(
+        &self,
+        state: &BucketState,
+        bucket: &mut InventoryBucket,
+    ) -> Result<(), Failure> {
+        let earlier = read_earlier_runs(self.folder, self.run.record.number)?.map(|run| {
+            let run = run?;
+            let same = run.buckets.iter().find(|other| other.folder == state.folder)?;
+            let audience = convert_state(same).find_audience();
+            Some(exposure::EarlierState {
+                run: run.number,
+                audience,
+                is_listed: same.objects.is_some(),
+            })
+        });
+        exposure::withhold_new_audience(bucket, earlier, self.args.wants_access());
+        Ok(())
     }
 
     /// Describes where the restore reads the objects of a bucket: in which backup and run, and with
@@ -156,16 +201,55 @@ impl RunReader<'_> {
         FileBucket { origin, prefix: self.args.prefix.clone().unwrap_or_default() }
     }
 
-    /// Another bucket of the run that has taken over the name of `bucket` in the cluster. For
-    /// example, `photos` was deleted, and `public` was renamed to `photos`. The objects of the two
-    /// must not be mixed.
-    fn find_heir_of_name(&self, bucket: &InventoryBucket) -> Option<&BucketState> {
-        let existing = &self.target.buckets[find_target_bucket(bucket, self.target)?];
-        if existing.id == bucket.id {
-            return None;
+    /// Returns whether `bucket` may go into the cluster's bucket of its name, which may be another
+    /// one than in the backup. If not, the notes get the reason.
+    fn admit_target(
+        &self,
+        state: &BucketState,
+        bucket: &InventoryBucket,
+        notes: &mut Notes,
+    ) -> bool {
+        let existing = find_target_bucket(bucket, self.target).map(|at| &self.target.buckets[at]);
+        let Some(existing) = existing.filter(|it| it.id != bucket.id && self.args.to.is_none())
+        else {
+            return true;
+        };
+        let name = &state.folder;
+        // For example, `photos` was deleted, and `public` was renamed to `photos`. The objects of
+        // the two must not be mixed.
+        let RunRecord { buckets, expired_buckets, backup, .. } = &self.run.record;
+        let mut others = buckets.iter().chain(expired_buckets);
+        if let Some(heir) = others.find(|other| other.bucket.id == existing.id) {
+            notes.report_omission(format!(
+                "bucket {name}: the former bucket {} has this name now. Restore it with --bucket \
+                 and --to",
+                heir.folder
+            ));
+            return false;
         }
-        let RunRecord { buckets, expired_buckets, .. } = &self.run.record;
-        buckets.iter().chain(expired_buckets).find(|other| other.bucket.id == existing.id)
+        // Another store has other creators, such as its first key for `default`. `--lost` only
+        // heals contents that the bucket has had.
+        let is_same_store =
+            backup.as_ref().is_some_and(|it| it.cluster_id == self.store.cluster_id);
+        if !is_same_store || self.args.lost || self.consent == AccessConsent::Given {
+            return true;
+        }
+        let record = self.store.buckets.iter().find(|record| record.id == existing.id);
+        let creator = record.and_then(|record| record.creator.as_ref());
+        let Some(creator) =
+            creator.filter(|it| exposure::is_stranger(it, existing, &convert_state(state)))
+        else {
+            return true;
+        };
+        let key = format!("key {} ({})", creator.access_key_id, creator.name);
+        notes.report_omission(format!(
+            "bucket {name}: not restored, because {key}, which had no permission on it, has \
+             created another bucket of this name. Restore it with --bucket and --to"
+        ));
+        if self.args.wants_access() {
+            notes.withhold_access(format!("bucket {name}: copy its objects into that of {key}"));
+        }
+        false
     }
 
     /// Notes where a bucket is not what the user may expect of this run: incomplete, older, or
@@ -203,36 +287,11 @@ impl RunReader<'_> {
 }
 
 /// Whether the bucket gets any name in the cluster: a global alias, or a local alias of an access
-/// key that the cluster will have. `keys` are the access keys of the restore. One with a `doubt`
-/// may have been rotated since, and is not restored.
+/// key that the cluster will have. `keys` are the access keys of the restore.
 fn has_usable_name(bucket: &InventoryBucket, keys: &[InventoryKey]) -> bool {
-    let is_withheld = |id: &String| keys.iter().any(|key| key.id == *id && key.doubt.is_some());
+    let is_withheld = |id: &String| keys.iter().any(|key| key.id == *id && key.is_withheld);
     let gives_name = |grant: &Grant| !grant.aliases.is_empty() && !is_withheld(&grant.key);
     !bucket.aliases.is_empty() || bucket.grants.iter().any(gives_name)
-}
-
-/// The last state of each bucket in the runs after `run`, by the bucket's ID. Damaged runs are
-/// skipped.
-fn read_later_states(
-    folder: &Folder,
-    run: u64,
-) -> Result<BTreeMap<String, InventoryBucket>, Failure> {
-    let numbers = folder.list_runs().map_err(Failure::failed)?;
-    let mut states = BTreeMap::new();
-    for number in numbers.into_iter().filter(|number| *number > run) {
-        let Some(RunRecord { mut buckets, expired_buckets, .. }) = folder.read_run_or_spare(number)
-        else {
-            continue;
-        };
-        buckets.extend(expired_buckets);
-        // A run may have a renamed bucket twice, under both names. The newer state must be inserted
-        // last.
-        buckets.sort_by_key(|state| state.copied_in_run);
-        for state in buckets.iter().filter(|state| state.copied_in_run > run) {
-            states.insert(state.bucket.id.clone(), convert_state(state));
-        }
-    }
-    Ok(states)
 }
 
 /// The buckets of a run that `--bucket` selects. Fails if the run lacks one of them.

@@ -1,8 +1,8 @@
 //! Chooses the access keys that `mews restore --keys` brings back.
 //!
 //! The owner may have replaced a secret because it had leaked, and an old run of the backup still
-//! has that secret. So an access key is restored only if the backup's *last* run has it with the
-//! same secret, or with `--overwrite`.
+//! has that secret. So even a new store gets an access key unasked only if the backup's *last* run
+//! has it with the same secret.
 
 use mews_backup::{Folder, KeyRecord};
 use mews_base::date;
@@ -13,17 +13,17 @@ use crate::{
     transfer::model::{
         inventory::{Inventory, InventoryKey},
         notes::Notes,
+        options::AccessConsent,
     },
 };
 
 /// The access keys as of a run. An access key that may have been rotated or deleted after that run
-/// gets a `doubt`, a text that says so. The plan does not restore such a key. `target` is the
-/// inventory of the cluster.
+/// gets a `doubt`, a text that says so. `target` is the inventory of the cluster.
 pub fn select_keys(
     folder: &Folder,
     run: u64,
     target: &Inventory,
-    overwrites: bool,
+    consent: AccessConsent,
     notes: &mut Notes,
 ) -> Result<Vec<InventoryKey>, Failure> {
     let Some((number, keys)) = find_keys(folder, run, notes)? else { return Ok(Vec::new()) };
@@ -44,12 +44,17 @@ pub fn select_keys(
     let mut selected = Vec::new();
     for record in keys {
         let is_confirmed = latest.iter().flatten().any(|latest| gives_same_access(latest, &record));
-        // An access key that the cluster has already needs no doubt, because a restore never
+        // An access key that the cluster has already needs no consent, because a restore never
         // replaces a secret in the cluster.
         let is_in_cluster = target.keys.iter().any(|key| key.id == record.access_key_id);
         let mut key = convert_key(record);
-        if !(is_confirmed || is_in_cluster || overwrites) {
-            key.doubt = Some(doubt.clone());
+        if !is_in_cluster {
+            key.doubt = if is_confirmed { None } else { Some(doubt.clone()) };
+            key.is_withheld = match consent {
+                AccessConsent::Missing => true,
+                AccessConsent::Implied => !is_confirmed,
+                AccessConsent::Given => false,
+            };
         }
         selected.push(key);
     }

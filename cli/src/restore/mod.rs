@@ -10,16 +10,18 @@
 //! | `run`, `keys` | which run of a backup is used, and which of its access keys |
 //! | `placement` | how much of each bucket in the cluster the restore may change |
 //! | `objects_only` | what `--objects-only` leaves out, and what it must report |
-//! | `withdrawn` | which access a deleted bucket does not get back |
+//! | `consent` | whether the restore may give access |
+//! | `exposure` | which buckets would show their objects to the wrong readers |
 
 mod args;
 mod backup;
+mod consent;
+mod exposure;
 mod keys;
 mod objects_only;
 mod placement;
 mod plain;
 mod run;
-mod withdrawn;
 
 use std::path::Path;
 
@@ -28,15 +30,10 @@ use mews_backup::Folder;
 use placement::FolderKind;
 
 use crate::{
-    admin::{
-        Client, Output,
-        confirm::{ask_yes_or_no, can_ask},
-    },
+    admin::{Client, Output},
     failure::Failure,
-    page::Page,
-    terminal,
     transfer::{
-        self, AccessQuestion, Session,
+        self, Session,
         model::{inventory::Purpose, options::TransferOptions},
         read::admin::fetch_inventory,
     },
@@ -74,38 +71,19 @@ pub fn restore_for_fix(
 
 /// `mews restore`.
 ///
-/// `--overwrite` also restores access that the owner has taken away since the backup, perhaps from
-/// a stolen key. So at a terminal, the user confirms such access separately, before the rest of the
-/// plan. If the answer is no, the restore is planned anew with `--objects-only`.
+/// If the plan withholds access, a user at a terminal is asked about it separately, because one
+/// line about a stolen key is easily overlooked in the whole plan. After a yes, the restore is
+/// planned anew with `--allow-access`.
 pub fn run_restore(client: Client, mut args: RestoreArgs) -> Result<Output, Failure> {
     args.check_usage()?;
     let mut session = plan_restore(&client, &args, false)?;
     let mut findings = transfer::compare_stores(&mut session)?;
-    let asks_about_access = args.overwrite && !args.yes && !args.diff && can_ask();
-    if asks_about_access && !confirm_access(findings.build_access_question(&session)) {
-        args.objects_only = true;
-        args.keys = false;
+    if consent::ask_for_consent(&args, findings.list_withheld_access()) {
+        args.allow_access = true;
         session = plan_restore(&client, &args, false)?;
         findings = transfer::compare_stores(&mut session)?;
     }
     transfer::carry_out(&mut session, findings)
-}
-
-/// Shows the changes that give access, and asks whether to make them. Without such changes, the
-/// answer is yes, and the user is not asked.
-fn confirm_access(question: AccessQuestion) -> bool {
-    if question.given.is_empty() {
-        return true;
-    }
-    let heading = "The backup has access that the cluster does not give now:";
-    let mut page = Page::new().line(heading).lines(question.given);
-    if !question.kept_after_no.is_empty() {
-        let warning = "After a no, the cluster keeps all its settings. These have changed since the \
-                       backup, and may give access or delete objects:";
-        page = page.line(warning).lines(question.kept_after_no);
-    }
-    terminal::print_to_stderr(&page);
-    ask_yes_or_no("Restore this access, too? Otherwise, only the objects come back.")
 }
 
 /// Reads the folder and the cluster, and plans the changes to access keys and buckets. Changes
@@ -117,12 +95,13 @@ fn plan_restore<'a>(
 ) -> Result<Session<'a>, Failure> {
     let cluster = client.open_store()?;
     let mut target = fetch_inventory(client, &cluster)?;
-    let options = TransferOptions { only_missing, ..args.to_options() };
+    let mut options = TransferOptions { only_missing, ..args.to_options() };
     let mut contents = if Folder::is_backup(&args.dir).map_err(Failure::failed)? {
-        backup::read_backup(args, &options.exclude, &target)?
+        backup::read_backup(client, args, &options.exclude, &target)?
     } else {
         plain::read_plain_folder(args)?
     };
+    options.consent = contents.consent;
     let is_selection = !args.bucket.is_empty() || !args.exclude.is_empty() || args.to.is_some();
     contents.inventory.purpose =
         if args.lost { Purpose::HealLost { is_selection } } else { Purpose::Restore };

@@ -1,20 +1,22 @@
-//! Decides how much a restore may change about each bucket of the cluster, and so who gets access.
+//! Decides how much a restore may change about each bucket of the cluster.
 //!
-//! The result is a [`Treatment`]. Into a new cluster, a restore must bring everything back, also
-//! permissions and public access. In a bucket that is in use, the same would undo what the owner
-//! has decided since the backup, such as locking out a stolen key. [`choose_treatment`] tells these
-//! cases apart.
-
-use std::collections::BTreeMap;
+//! The result is a [`Treatment`]. A new bucket must get all its settings back. In a bucket that is
+//! in use, the same would undo what the owner has decided since the backup, such as the removal of
+//! a lifecycle rule. [`choose_treatment`] tells these cases apart. Access is a separate matter,
+//! which needs consent in either kind of bucket.
 
 use mews_daemon::quickstart::DEFAULT_BUCKET;
 use mews_domain::bucket::mark;
 
-use super::{args::RestoreArgs, objects_only, withdrawn::keep_withdrawals};
+use super::{args::RestoreArgs, objects_only};
 use crate::{
     client::S3Store,
     transfer::{
-        model::inventory::{Inventory, InventoryBucket, Purpose, Treatment},
+        model::{
+            grant::Grant,
+            inventory::{Inventory, InventoryBucket, Purpose, Treatment},
+            options::AccessConsent,
+        },
         plan::changes::find_target_bucket,
         read::settings::read_from_cluster,
     },
@@ -24,9 +26,7 @@ use crate::{
 pub struct FolderContents {
     pub kind: FolderKind,
     pub inventory: Inventory,
-    /// If the restore is of an earlier run: the last state of each bucket in the later runs, by its
-    /// ID.
-    pub later_states: BTreeMap<String, InventoryBucket>,
+    pub consent: AccessConsent,
 }
 
 /// How much the folder knows about its buckets.
@@ -46,8 +46,10 @@ enum Request {
     WholeBucket,
     /// `--to`: a copy of the bucket under another name.
     OtherName,
-    /// `--prefix` or `--objects-only`: only objects. An existing bucket keeps its settings and
-    /// permissions.
+    /// `--prefix`: some objects. A bucket in use keeps its settings and permissions.
+    Prefix,
+    /// `--objects-only`, or `--prefix` with `--to`: an existing bucket keeps its settings, and no
+    /// bucket gets permissions.
     Objects,
     /// `--lost`: only the data that the cluster has lost.
     LostData,
@@ -57,18 +59,21 @@ enum Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TargetState {
     Missing,
-    /// An interrupted restore has created the bucket, but has not given it its permissions.
+    /// An interrupted restore has created the bucket, but has not written its first settings.
     AwaitsAccess,
-    /// An interrupted restore has given the bucket its permissions, but not all its objects.
+    /// An interrupted restore has given the bucket its first settings, but not all its objects.
     AwaitsObjects,
     /// The bucket `default` that a new store begins with, and that nobody has used.
     Unused,
+    /// A successor of the backup's bucket that no access key may use, as a restore without consent
+    /// leaves it.
+    Closed,
     InUse,
 }
 
 /// How the restore treats a bucket; `None` leaves it out. `Create` gives the bucket all settings
-/// and access of the backup, and `Finish` completes an interrupted restore. `Compare` needs
-/// `--overwrite` for a change of settings or access, and `ObjectsOnly` never makes one.
+/// of the backup, and `Finish` completes an interrupted restore. `Compare` needs `--overwrite` for
+/// a change of settings, and `ObjectsOnly` never makes one.
 fn choose_treatment(
     folder: FolderKind,
     request: Request,
@@ -78,12 +83,14 @@ fn choose_treatment(
         // A bucket that does not exist has no lost objects.
         (_, Request::LostData, TargetState::Missing) => return None,
         (_, Request::LostData, _) | (FolderKind::Plain, ..) => Treatment::ObjectsOnly,
-        // Nobody can have withdrawn access from these buckets, so they get all access of the
-        // backup.
         (_, _, TargetState::Missing | TargetState::AwaitsAccess)
         | (FolderKind::Backup, Request::WholeBucket, TargetState::Unused) => Treatment::Create,
         (_, _, TargetState::AwaitsObjects) => Treatment::Finish,
-        (FolderKind::DamagedBackup, ..) | (_, Request::Objects, _) => Treatment::ObjectsOnly,
+        // Otherwise, the same command with `--allow-access` could not add the withheld access.
+        (FolderKind::Backup, Request::Prefix, TargetState::Closed) => Treatment::Compare,
+        (FolderKind::DamagedBackup, ..) | (_, Request::Prefix | Request::Objects, _) => {
+            Treatment::ObjectsOnly
+        }
         (FolderKind::Backup, Request::WholeBucket | Request::OtherName, _) => Treatment::Compare,
     })
 }
@@ -92,8 +99,10 @@ fn choose_treatment(
 fn classify_request(args: &RestoreArgs) -> Request {
     if args.lost {
         Request::LostData
-    } else if args.prefix.is_some() || args.objects_only {
+    } else if args.objects_only || (args.prefix.is_some() && args.to.is_some()) {
         Request::Objects
+    } else if args.prefix.is_some() {
+        Request::Prefix
     } else if args.to.is_some() {
         Request::OtherName
     } else {
@@ -110,7 +119,7 @@ pub fn place_buckets(
     cluster: &S3Store,
     args: &RestoreArgs,
 ) -> Inventory {
-    let FolderContents { kind, mut inventory, later_states } = contents;
+    let FolderContents { kind, mut inventory, .. } = contents;
     let request = classify_request(args);
     for mut bucket in std::mem::take(&mut inventory.buckets) {
         let state = match examine_target(&bucket, target, cluster) {
@@ -122,14 +131,10 @@ pub fn place_buckets(
         };
         let Some(treatment) = choose_treatment(kind, request, state) else { continue };
         bucket.treatment = treatment;
-        match (treatment, later_states.get(&bucket.id)) {
-            (Treatment::Create, Some(later)) if !args.overwrite => {
-                keep_withdrawals(&mut bucket, later)
-            }
-            // The bucket's hints are about its permissions and aliases. `ObjectsOnly` changes
-            // neither, so the hints would mislead.
-            (Treatment::ObjectsOnly, _) => bucket.notes.hints.clear(),
-            (Treatment::Create | Treatment::Finish | Treatment::Compare, _) => {}
+        // The bucket's hints are about its permissions and aliases. `ObjectsOnly` changes neither,
+        // so the hints would mislead.
+        if treatment == Treatment::ObjectsOnly {
+            bucket.notes.hints.clear();
         }
         if args.objects_only && request == Request::Objects {
             // Only a sound backup of this very bucket tells which settings the bucket had.
@@ -170,6 +175,8 @@ fn examine_target(
         TargetState::AwaitsObjects
     } else if is_new_store && is_untouched_default(existing) {
         TargetState::Unused
+    } else if existing.id != bucket.id && !existing.grants.iter().any(Grant::has_permissions) {
+        TargetState::Closed
     } else {
         TargetState::InUse
     })
@@ -189,24 +196,27 @@ mod tests {
     use super::{FolderKind::*, Request::*, TargetState::*, *};
 
     #[test]
-    fn only_a_bucket_that_nobody_has_used_gets_the_access_of_the_backup() {
+    fn only_a_bucket_that_nobody_has_used_gets_the_settings_of_the_backup() {
         let [create, finish, compare, objects] =
             [Treatment::Create, Treatment::Finish, Treatment::Compare, Treatment::ObjectsOnly]
                 .map(Some);
-        let columns = [Missing, AwaitsAccess, AwaitsObjects, Unused, InUse];
+        let columns = [Missing, AwaitsAccess, AwaitsObjects, Unused, Closed, InUse];
         for (folder, request, treatments) in [
-            (Backup, WholeBucket, [create, create, finish, create, compare]),
-            (Backup, OtherName, [create, create, finish, compare, compare]),
-            (Backup, Objects, [create, create, finish, objects, objects]),
-            (Backup, LostData, [None, objects, objects, objects, objects]),
-            (DamagedBackup, WholeBucket, [create, create, finish, objects, objects]),
-            (DamagedBackup, OtherName, [create, create, finish, objects, objects]),
-            (DamagedBackup, Objects, [create, create, finish, objects, objects]),
-            (DamagedBackup, LostData, [None, objects, objects, objects, objects]),
-            (Plain, WholeBucket, [objects; 5]),
-            (Plain, OtherName, [objects; 5]),
-            (Plain, Objects, [objects; 5]),
-            (Plain, LostData, [None, objects, objects, objects, objects]),
+            (Backup, WholeBucket, [create, create, finish, create, compare, compare]),
+            (Backup, OtherName, [create, create, finish, compare, compare, compare]),
+            (Backup, Prefix, [create, create, finish, objects, compare, objects]),
+            (Backup, Objects, [create, create, finish, objects, objects, objects]),
+            (Backup, LostData, [None, objects, objects, objects, objects, objects]),
+            (DamagedBackup, WholeBucket, [create, create, finish, objects, objects, objects]),
+            (DamagedBackup, OtherName, [create, create, finish, objects, objects, objects]),
+            (DamagedBackup, Prefix, [create, create, finish, objects, objects, objects]),
+            (DamagedBackup, Objects, [create, create, finish, objects, objects, objects]),
+            (DamagedBackup, LostData, [None, objects, objects, objects, objects, objects]),
+            (Plain, WholeBucket, [objects; 6]),
+            (Plain, OtherName, [objects; 6]),
+            (Plain, Prefix, [objects; 6]),
+            (Plain, Objects, [objects; 6]),
+            (Plain, LostData, [None, objects, objects, objects, objects, objects]),
         ] {
             let chosen = columns.map(|target| choose_treatment(folder, request, target));
             assert_eq!(chosen, treatments, "{folder:?} {request:?}");

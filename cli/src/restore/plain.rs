@@ -4,7 +4,6 @@
 //! refuses a folder if anything suggests that the user has meant a backup.
 
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     rc::Rc,
 };
@@ -15,6 +14,7 @@ use mews_domain::bucket::name;
 
 use super::{
     args::RestoreArgs,
+    consent::find_consent,
     placement::{FolderContents, FolderKind},
 };
 use crate::{
@@ -56,7 +56,7 @@ pub fn read_plain_folder(args: &RestoreArgs) -> Result<FolderContents, Failure> 
         audience: if args.to.is_some() { None } else { Some(Audience::default()) },
         ..InventoryBucket::default()
     });
-    Ok(FolderContents { kind: FolderKind::Plain, inventory, later_states: BTreeMap::new() })
+    Ok(FolderContents { kind: FolderKind::Plain, inventory, consent: find_consent(args, None) })
 }
 
 /// Returns the absolute path of the folder, if it is plausible that the user wants to upload it.

@@ -1,8 +1,9 @@
 //! Chooses the *run* that a restore uses: the state of the store after one execution of
 //! `mews backup`.
 //!
-//! By default, that is the last run. `--at` names another one by its number or by a time. If the
-//! file of the chosen run is damaged, its objects can still be restored, but not its settings and
+//! By default, that is the last run. `--at` names another one by its number or by a time. A run
+//! copies until its end, so only a run that had ended by that time has nothing later. If the file
+//! of the chosen run is damaged, its objects can still be restored, but not its settings and
 //! permissions.
 
 use std::{collections::BTreeSet, path::Path};
@@ -11,20 +12,23 @@ use mews_backup::{BucketState, Folder, RunRecord};
 use mews_base::{plural::format_count, time::Timestamp};
 use mews_daemon::moment::TIME_EXAMPLES;
 
-use crate::{admin::value::format_time, failure::Failure, times, transfer::model::notes::Notes};
+use super::args::RestoreArgs;
+use crate::{backup::format_run_end, failure::Failure, times, transfer::model::notes::Notes};
 
 pub struct SelectedRun {
     pub record: RunRecord,
     /// Whether the run's file is damaged, so that `record` was rebuilt from the backup's index of
     /// objects.
     pub is_rebuilt: bool,
+    /// Whether `--at` has the number of this run.
+    is_named_by_number: bool,
 }
 
 /// The run that `--at` names.
 #[derive(Debug)]
 enum RunChoice {
     Number(u64),
-    /// The last run that has started at or before this time.
+    /// The last run that has ended at or before this time.
     Before(Timestamp),
 }
 
@@ -50,25 +54,30 @@ pub fn select_run(
         // The files of all runs are lost, but the objects of the last one can still be restored.
         numbers.extend(folder.find_last_run().map_err(Failure::failed)?);
     }
-    if let Some(RunChoice::Number(wanted)) = choice {
-        numbers.retain(|number| *number == wanted);
-    }
     let advice = if at.is_none() && numbers.len() > 1 {
         "; --at selects an earlier one, and `mews backup find` shows the runs of a file"
     } else {
         ""
     };
+    let is_named_by_number = matches!(choice, Some(RunChoice::Number(_)));
+    let mut next_start = None;
+    let mut next_end = None;
+    let mut oldest_later_run = None;
     for number in numbers.into_iter().rev() {
+        let is_candidate = !matches!(choice, Some(RunChoice::Number(wanted)) if wanted != number);
         let read = folder.read_run(number).or_else(|error| {
             let Some(spare) = folder.read_spare_run(number) else { return Err(error) };
             notes.hint(format!("{error}, but its second copy is sound. Check the disk"));
             Ok(spare)
         });
-        match (read, &choice) {
+        let record = match (read, &choice) {
+            (Ok(record), _) => record,
+            (Err(_), _) if !is_candidate => continue,
             // The time of a damaged run is unknown, so the search by time goes on with the run
             // before.
             (Err(error), Some(RunChoice::Before(_))) => {
                 notes.report_omission(format!("{error}; --at {number} restores its objects"));
+                continue;
             }
             (Err(error), _) => {
                 notes.report_omission(format!(
@@ -76,22 +85,82 @@ pub fn select_run(
                      can use a new bucket before `mews bucket allow`{advice}"
                 ));
                 let record = folder.rebuild_run(number).map_err(Failure::failed)?;
-                return Ok(SelectedRun { record, is_rebuilt: true });
+                return Ok(SelectedRun { record, is_rebuilt: true, is_named_by_number });
             }
-            (Ok(run), Some(RunChoice::Before(time))) if run.start_time() > *time => {}
-            (Ok(record), _) => {
-                notes.hint(format!(
-                    "as of run {number}, of {}{advice}",
-                    format_time(&record.started)
-                ));
-                return Ok(SelectedRun { record, is_rebuilt: false });
+        };
+        let end = record.find_end(next_start);
+        let description = match end {
+            Some(end) => format!("run {number}, which ended at {}", format_run_end(end, next_end)),
+            None => format!("run {number}, which was interrupted"),
+        };
+        (next_start, next_end) = (Some(record.start_time()), end);
+        match choice {
+            Some(RunChoice::Before(time)) if end.is_none_or(|end| end > time) => {
+                oldest_later_run = Some((number, description));
+                continue;
             }
+            // An age such as `2d` may select another run tomorrow.
+            Some(RunChoice::Before(_)) => {
+                notes.hint(format!("as of {description}; to repeat this, use --at {number}"));
+            }
+            _ if is_candidate => notes.hint(format!("as of {description}{advice}")),
+            _ => continue,
         }
+        return Ok(SelectedRun { record, is_rebuilt: false, is_named_by_number });
     }
     let damage = notes.omissions.iter().map(|reason| format!("{reason}. ")).collect::<String>();
+    let reason = match oldest_later_run {
+        Some((number, description)) => format!(
+            "no run had ended by that time. The oldest one is {description}; --at {number} \
+             selects it"
+        ),
+        None => "the backup has no such run".to_owned(),
+    };
+    Err(Failure::Failed(format!("{damage}{reason}. {}", advise_runs(folder.path()))))
+}
+
+/// The runs before the one with this number, the newest first. A damaged one is `None`.
+pub fn read_earlier_runs(
+    folder: &Folder,
+    run: u64,
+) -> Result<impl Iterator<Item = Option<RunRecord>>, Failure> {
+    let numbers = folder.list_runs().map_err(Failure::failed)?.into_iter().rev();
+    Ok(numbers.filter(move |number| *number < run).map(|number| folder.read_run_or_spare(number)))
+}
+
+/// Refuses `--overwrite` from a run that has copied one of these buckets during an unfinished
+/// restore, unless the user has named the run by its number. Such a run has the contents that were
+/// yet to be replaced, so the repeated restore would copy nothing, and report success.
+pub fn check_overwrite(
+    folder: &Folder,
+    run: &SelectedRun,
+    states: &[&BucketState],
+    args: &RestoreArgs,
+) -> Result<(), Failure> {
+    let mut affected = states.to_vec();
+    affected.retain(|state| state.during_restore);
+    if affected.is_empty() || !args.overwrite || run.is_named_by_number {
+        return Ok(());
+    }
+    let number = run.record.number;
+    let is_unaffected = |earlier: &RunRecord| {
+        let mut restored = earlier.buckets.iter().filter(|state| state.during_restore);
+        !restored.any(|state| affected.iter().any(|it| it.folder == state.folder))
+    };
+    let advice = match read_earlier_runs(folder, number)?.flatten().find(is_unaffected) {
+        Some(earlier) => {
+            format!(
+                "To use the last run before that restore: {}",
+                args.format_command(earlier.number)
+            )
+        }
+        None => advise_runs(&args.dir),
+    };
+    let names = Vec::from_iter(affected.iter().map(|state| state.folder.as_str())).join(", ");
     Err(Failure::Failed(format!(
-        "{damage}the backup has no such run. {}",
-        advise_runs(folder.path())
+        "run {number} was made during an unfinished restore of {names}, so it may have the \
+         contents that --overwrite is to replace. To use it anyway, name it with --at {number}. \
+         {advice}"
     )))
 }
 

@@ -12,12 +12,11 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `access`, `apply`, `heal`, `report`, `survey`, `session` | the steps of a transfer, over all buckets |
+//! | `apply`, `heal`, `report`, `survey`, `session` | the steps of a transfer, over all buckets |
 //! | `copy` | compares and copies the objects of one bucket |
 //! | `plan`, `read` | decides what changes; reads stores and folders |
 //! | `model` | the data |
 
-mod access;
 mod apply;
 mod copy;
 mod heal;
@@ -29,7 +28,6 @@ mod session;
 mod survey;
 mod temporary_key;
 
-pub use access::AccessQuestion;
 use heal::LostObjects;
 use report::Preview;
 pub use session::Session;
@@ -49,10 +47,9 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Lists what the transfer would newly allow to access keys or to the public, such as "allow
-    /// key K to write" or "make public 3 objects", so that the user can be asked about it.
-    pub fn build_access_question(&self, session: &Session<'_>) -> AccessQuestion {
-        access::build_question(session, &self.surveys)
+    /// The access that the transfer withholds for lack of consent, such as "allow key K to write".
+    pub fn list_withheld_access(&self) -> &[String] {
+        &self.preview.notes.withheld
     }
 }
 

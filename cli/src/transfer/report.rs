@@ -26,7 +26,7 @@ pub struct Preview {
     /// A line for each change.
     page: Page,
     json: Value,
-    notes: Notes,
+    pub notes: Notes,
     /// The number of new access keys.
     keys: u64,
     /// The number of new buckets.

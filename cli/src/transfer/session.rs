@@ -62,6 +62,7 @@ impl<'a> Session<'a> {
         }
         let overwrites_buckets = options.overwrite && !options.objects_only;
         let mut plan = plan_changes(&mut source, &target, overwrites_buckets);
+        plan.consent = options.consent;
         let mut reviews = Vec::new();
         if source.purpose.is_restore() {
             reviews = review_plan(&mut plan, &source, &target);
@@ -126,7 +127,7 @@ impl<'a> Session<'a> {
     pub(super) fn plan_settings(&self, position: usize, existing: &[Setting]) -> SettingsPlan {
         let has_objects =
             self.find_target_bucket(position).is_some_and(InventoryBucket::may_have_objects);
-        plan_settings(&self.source.buckets[position], existing, has_objects, self.plan.overwrites)
+        plan_settings(&self.source.buckets[position], existing, has_objects, &self.plan)
     }
 
     /// Describes the copy of a bucket's objects into `target`. `None` if nobody may read those

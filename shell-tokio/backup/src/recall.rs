@@ -29,6 +29,12 @@ impl Folder {
         Ok(self.list_runs()?.pop().or(last_begun.filter(|number| *number > 0)))
     }
 
+    /// The ID of the store that a run was made of. If the run has not recorded it, this is the
+    /// store that the backup belongs to now, which `--adopt` may have changed.
+    pub fn find_cluster_id<'a>(&'a self, run: &'a RunRecord) -> Option<&'a str> {
+        run.backup.as_ref().or(self.identity.as_ref()).map(|identity| identity.cluster_id.as_str())
+    }
+
     /// Builds a stand-in for the damaged file of a run. It has each bucket that had objects in that
     /// run, but no permissions, and only the settings without which the versions cannot be
     /// restored.

@@ -17,9 +17,12 @@ use super::{
     worker::KeyWorker,
 };
 use crate::transfer::{
-    model::version::{KeyVersions, ListedVersion, ObjectFeatures, VersionInfo},
+    model::{
+        attributes::Attributes,
+        version::{KeyVersions, ListedVersion, ObjectFeatures, VersionInfo},
+    },
     plan::{
-        attributes::{AttributePlan, plan_updates},
+        attributes::{AttributePlan, plan_updates, widens_acl},
         versions::{Conflict, VersionMatch, find_conflict, match_versions},
     },
     read::{
@@ -163,10 +166,11 @@ fn admit_missing_versions(
     }
     let missing = &source[found.first_missing..];
     if missing.iter().any(|version| worker.pair.access_review.withholds_version(key, version)) {
-        worker.record_difference(
-            "not copied, because it would become public; see --to and --overwrite",
-            key,
-        );
+        if worker.options.objects_only || worker.pair.access_review.is_limit_final {
+            worker.record_difference("not copied, because it would become public; see --to", key);
+        } else {
+            worker.record_finding(|tally| tally.withheld_objects.add(key));
+        }
         return false;
     }
     if worker.options.only_missing && !missing.is_empty() {
@@ -237,29 +241,29 @@ fn remove_forbidden_acl(
     let is_shared_already = target.iter().any(|present| {
         present.attributes.acl == version.attributes.acl && version.has_data_of(present)
     });
-    let reason = if worker.pair.target_features.refuses_acls {
-        "without its ACL, which the bucket's settings refuse"
+    if !admit_acl(worker, key, is_shared_already) {
+        version.attributes.acl = None;
+    }
+}
+
+/// Returns whether a version may get its public ACL. If not, the tally gets the reason.
+fn admit_acl(worker: &mut KeyWorker<'_>, key: &str, is_shared_already: bool) -> bool {
+    if worker.pair.target_features.refuses_acls {
+        worker.record_difference("without its ACL, which the bucket's settings refuse", key);
+        false
     } else if worker.pair.access_review.withholds_acls && !is_shared_already {
-        "without its public ACL; see --overwrite"
+        worker.record_finding(|tally| tally.withheld_acls.add(key));
+        false
     } else {
-        return;
-    };
-    version.attributes.acl = None;
-    worker.record_difference(reason, key);
+        true
+    }
 }
 
 /// Counts a restored version if the public has access to it afterwards, so that the preview can
 /// list the version.
-///
-/// A second count has only the versions whose access the restore widens: those with a public ACL,
-/// and those that were less public in the backup. A page that returns into its own website is
-/// public afterwards, but is not in the second count.
 fn count_public_version(worker: &mut KeyWorker<'_>, key: &str, version: &VersionInfo) {
     if worker.pair.access_review.is_public_afterwards(key, version) {
         worker.record_finding(|tally| tally.public_afterwards.add(key));
-        if worker.pair.access_review.widens_access(key, version) {
-            worker.record_finding(|tally| tally.with_wider_access.add(key));
-        }
     }
 }
 
@@ -382,6 +386,37 @@ async fn inspect_target(
     Ok(versions)
 }
 
+/// The attributes that a restore gives to `copy`, which the cluster has already. The tally gets the
+/// reason for each of the backup's `attributes` that is not among them.
+fn choose_restored_attributes(
+    worker: &mut KeyWorker<'_>,
+    key: &str,
+    attributes: &Attributes,
+    copy: &Attributes,
+) -> Attributes {
+    // A wider ACL depends on the user's consent alone, and all other changes on `--overwrite`.
+    let is_wider = widens_acl(attributes, copy);
+    let mut wanted = attributes.clone();
+    let mut kept = copy.clone();
+    if is_wider && admit_acl(worker, key, false) {
+        kept.acl = attributes.acl;
+    } else if is_wider {
+        wanted.acl = copy.acl;
+    }
+    // A restore uploads an unlocked version with a short lock, so that the version escapes the
+    // bucket's default retention, and then removes that lock. An interrupted restore may have left
+    // the short lock behind. So in a bucket that a restore has not finished, the attributes are
+    // corrected even without `--overwrite`. The exception is a copy with an ACL that the restore
+    // has not given it, because the owner must have changed that copy since.
+    let is_half_restored = worker.pair.is_unfinished && wanted.acl == kept.acl;
+    if worker.options.overwrite || is_half_restored || wanted == kept {
+        return wanted;
+    }
+    // A backup shows the past, so the attributes in the cluster are the later decision.
+    worker.record_difference("with other tags, locks or ACL in the cluster; see --overwrite", key);
+    kept
+}
+
 /// Handles a version that the cluster has already: updates the tags, the lock and the ACL of its
 /// `copy`. With `--verify`, it also compares the contents.
 async fn sync_copy(
@@ -391,24 +426,14 @@ async fn sync_copy(
     copy: &VersionInfo,
 ) -> Result<(), CopyError> {
     let pair = worker.pair;
-    // A restore uploads an unlocked version with a short lock, so that the version escapes the
-    // bucket's default retention, and then removes that lock. An interrupted restore may have left
-    // the short lock behind. So in a bucket that a restore has not finished, the attributes are
-    // corrected even without `--overwrite`. The exception is a copy with another ACL: the upload
-    // has set the right ACL at once, so the owner must have changed it since.
-    let is_half_restored = pair.is_unfinished && source.attributes.acl == copy.attributes.acl;
-    let overwrites = worker.options.overwrite || is_half_restored;
-    if source.is_from_backup() && !overwrites && source.attributes != copy.attributes {
-        // A backup shows the past, so the attributes in the cluster are the later decision.
-        worker.record_difference(
-            "with other tags, locks or ACL in the cluster; see --overwrite",
-            key,
-        );
-        return Ok(());
-    }
     let mut plan = AttributePlan::default();
-    if pair.source_features.has_attributes && !source.lacks_attributes {
-        plan = plan_updates(&source.attributes, &copy.attributes, overwrites);
+    let mut is_as_source = true;
+    if source.is_from_backup() {
+        let wanted = choose_restored_attributes(worker, key, &source.attributes, &copy.attributes);
+        is_as_source = wanted == source.attributes;
+        plan = plan_updates(&wanted, &copy.attributes, true);
+    } else if pair.source_features.has_attributes && !source.lacks_attributes {
+        plan = plan_updates(&source.attributes, &copy.attributes, worker.options.overwrite);
     }
     if plan.stays_different {
         let reason = "with more tags or locks in the cluster, or another ACL; see --overwrite";
@@ -428,7 +453,7 @@ async fn sync_copy(
         worker.record_difference("with another content in the cluster", key);
     } else if !plan.updates.is_empty() {
         worker.record_finding(|tally| tally.updated.add(key));
-    } else if !plan.stays_different {
+    } else if is_as_source && !plan.stays_different {
         worker.count_equal_version();
     }
     Ok(())

@@ -56,9 +56,11 @@ pub struct Tally {
     pub updated: KeySample,
     /// The copied and updated objects to which the public has access afterwards.
     pub public_afterwards: KeySample,
-    /// The part of `public_afterwards` for which the restore widens access: objects that get a
-    /// public ACL, or become more public than they were in the backup.
-    pub with_wider_access: KeySample,
+    /// The objects that a restore leaves out for lack of consent, because they would become more
+    /// public than they were in the backup.
+    pub withheld_objects: KeySample,
+    /// The objects that do not get their public ACL, for lack of consent.
+    pub withheld_acls: KeySample,
     /// The objects whose data the cluster had lost, and gets back.
     pub healed: KeySample,
     /// Whether the cluster already has any version of the source. Only then does a restore ask the
@@ -110,6 +112,13 @@ impl Tally {
         let mut notes = Notes::default();
         for (reason, objects) in &self.omitted {
             notes.report_omission(format!("{reason}: {objects}"));
+        }
+        if self.withheld_objects.count > 0 {
+            let objects = &self.withheld_objects;
+            notes.withhold_access(format!("copy {objects}, which would become public"));
+        }
+        if self.withheld_acls.count > 0 {
+            notes.withhold_access(format!("the public ACL of {}", self.withheld_acls));
         }
         if self.newer.count > 0 {
             notes.report_omission(format!("newer in the cluster, not replaced: {}", self.newer));

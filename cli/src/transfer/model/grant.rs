@@ -48,6 +48,11 @@ impl Grant {
         Self { key: key.to_owned(), permissions: Permissions::ALL, ..Self::default() }
     }
 
+    /// Whether the access key may do anything at all. A grant may consist of local aliases alone.
+    pub fn has_permissions(&self) -> bool {
+        self.list_scopes().any(|(_, permissions)| permissions != Permissions::NONE)
+    }
+
     /// The permissions for the whole bucket, with the prefix `None`, and then those for each
     /// prefix.
     fn list_scopes(&self) -> impl Iterator<Item = (Option<&str>, Permissions)> {

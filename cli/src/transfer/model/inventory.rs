@@ -77,8 +77,9 @@ pub struct InventoryKey {
     pub expiration: Option<String>,
     /// Why the store refuses all requests of this key, such as "it has expired".
     pub disabled_reason: Option<String>,
-    /// Why an access key from a backup may have been rotated or deleted since. Such an access key
-    /// is not restored.
+    /// Whether the cluster lacks this access key, and must not get it without the user's consent.
+    pub is_withheld: bool,
+    /// Why an access key from a backup may have been rotated or deleted since.
     pub doubt: Option<String>,
     pub notes: Notes,
 }
@@ -101,11 +102,11 @@ pub enum Treatment {
     /// The bucket only gets objects. Its settings and permissions are not even compared.
     ObjectsOnly,
     /// The restore creates the bucket, or finds it unused. Nobody can have decided anything about
-    /// it, so it gets all settings, permissions and public access of the backup.
+    /// it, so it gets all settings of the backup. Its access still needs consent.
     Create,
-    /// An interrupted restore has created the bucket, and has given it its permissions. The owner
-    /// may have withdrawn some permissions since, so none is given again. The bucket only gets its
-    /// remaining objects, and the settings that must be written after the objects.
+    /// An interrupted restore has created the bucket, and has written its first settings, which the
+    /// owner may have changed since. The bucket gets its remaining objects, and the settings that
+    /// must be written after the objects.
     Finish,
 }
 
@@ -155,6 +156,9 @@ pub struct InventoryBucket {
     /// How public the objects were in the backup; a restore must not make them more public. `None`
     /// for no limit.
     pub audience: Option<Audience>,
+    /// Whether even the user's consent does not lift that limit, because the backup may have
+    /// objects that the owner deleted before publishing the bucket.
+    pub is_audience_final: bool,
     pub notes: Notes,
 }
 

@@ -8,6 +8,20 @@ use super::{
 };
 use crate::failure::Failure;
 
+/// Whether a restore may let an access key or the public do more than the cluster allows now.
+/// Neither `--yes` nor `--overwrite` is such a consent. An import does not look at it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AccessConsent {
+    /// All further access is withheld, and reported.
+    #[default]
+    Missing,
+    /// The access that the source is known to give today returns, but nothing beyond it: no secret
+    /// that may have been rotated, and no object that would be more public than at the source.
+    Implied,
+    /// The user has passed `--allow-access`, or has agreed at a terminal.
+    Given,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct TransferOptions {
     /// The buckets to transfer; empty for all.
@@ -24,8 +38,8 @@ pub struct TransferOptions {
     pub verify: bool,
     /// Let the source win wherever the cluster differs.
     pub overwrite: bool,
-    /// For a restore: limit `overwrite` to objects, so that it replaces no setting and gives no
-    /// access.
+    pub consent: AccessConsent,
+    /// For a restore: limit `overwrite` to objects, so that it replaces no setting.
     pub objects_only: bool,
     /// No flag, but a part of `mews fix`: copy only the keys of which the cluster has no version at
     /// all, and name each key that is missing or differs.

@@ -1,25 +1,28 @@
-//! Reviews the plan of a restore, so that nobody gets more access than they have now.
+//! Reviews the plan of a restore, so that nobody gets more access without the user's consent.
 //!
 //! A backup shows the past. Since then, the owner may have locked a key out, or made a bucket
-//! private. So without `--overwrite`, these rules hold:
+//! private, and a deleted bucket has left no trace of that. So without consent, these rules hold:
 //!
-//! * A bucket that is in use gets no permission, global alias or public access from the backup, and
-//!   its objects get no public ACL.
+//! * No access key and no bucket, new or in use, gets a permission or public access, and no object
+//!   gets a public ACL.
 //! * No object becomes more public than it was in the backup.
 //!
-//! With or without `--overwrite`, the review finds all that becomes public, for the preview. An
-//! *audience* is the access that the public has to a bucket.
+//! The review also finds all that becomes public, for the preview. An *audience* is the access that
+//! the public has to a bucket.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use mews_base::date;
 use mews_store::table::public::Acl;
 
-use super::{list::TransferPlan, settings::plan_settings};
+use super::{list::TransferPlan, risks::publishes_more, settings::plan_settings};
 use crate::{
-    admin::change::Change,
+    admin::change::{Change, Dialect, KeyAccess},
     transfer::model::{
         audience::Audience,
-        inventory::{Inventory, InventoryBucket, Treatment},
+        grant::{Grant, Permissions, subtract_grant},
+        inventory::{Inventory, InventoryBucket, InventoryKey, Treatment},
+        options::AccessConsent,
         version::VersionInfo,
     },
 };
@@ -29,8 +32,10 @@ use crate::{
 pub struct AccessReview {
     /// The audience that the objects had in the backup. `None` if any audience is right for them.
     limit: Option<Audience>,
-    /// Whether `--overwrite` allows the objects to exceed `limit`.
+    /// Whether the user's consent allows the objects to exceed `limit`.
     may_exceed_limit: bool,
+    /// Whether no consent could allow that.
+    pub is_limit_final: bool,
     /// The audience of the bucket after the restore.
     outcome: Option<Audience>,
     /// Whether objects come back without a public ACL. The owner may have made an object private
@@ -44,13 +49,6 @@ impl AccessReview {
     /// Whether a version must not be restored, because it would be more public than in the backup.
     pub fn withholds_version(&self, key: &str, version: &VersionInfo) -> bool {
         !self.may_exceed_limit && self.exceeds_limit(key, version)
-    }
-
-    /// Whether restoring a version widens access: the version brings a public ACL along, or becomes
-    /// more public than it was in the backup. A page that returns into its own website is public
-    /// afterwards, but widens nothing.
-    pub fn widens_access(&self, key: &str, version: &VersionInfo) -> bool {
-        version.attributes.acl.is_some() || self.exceeds_limit(key, version)
     }
 
     /// Whether a version would be more public after the restore than it was in the backup.
@@ -72,9 +70,9 @@ impl AccessReview {
     }
 }
 
-/// Makes each change that gives access depend on `--overwrite`. Returns the limits for the objects
-/// of each bucket in `source`. `target`, the cluster, must have the settings of the receiving
-/// buckets.
+/// Without consent, takes each change that gives access out of the plan. Returns the limits for the
+/// objects of each bucket in `source`. `target`, the cluster, must have the settings of the
+/// receiving buckets.
 pub fn review_plan(
     plan: &mut TransferPlan,
     source: &Inventory,
@@ -82,51 +80,86 @@ pub fn review_plan(
 ) -> Vec<AccessReview> {
     let existing = plan.destinations.iter().map(|destination| destination.find_bucket(target));
     let pairs: Vec<_> = source.buckets.iter().zip(existing).collect();
-    let mut buckets_in_use = BTreeSet::new();
-    for (bucket, existing) in &pairs {
-        if existing.is_some() && bucket.treatment != Treatment::Create {
-            buckets_in_use.insert(bucket.name());
-        }
+    let mut cluster = PresentAccess { keys: &target.keys, buckets: BTreeMap::new() };
+    for (bucket, existing) in pairs.iter().filter(|it| it.0.treatment != Treatment::Create) {
+        cluster.buckets.extend(existing.map(|existing| (bucket.name(), existing)));
     }
-    for change in std::mem::take(&mut plan.changes) {
-        if may_undo_decision(&change, &buckets_in_use, target) {
-            plan.plan_overwrite(change);
-        } else {
-            plan.changes.push(change);
+    if plan.consent == AccessConsent::Missing {
+        for change in plan.changes.extract_if(.., |change| gives_access(change, &cluster)) {
+            plan.notes.withhold_access(describe_access(change, &target.keys));
         }
     }
     pairs.into_iter().map(|(bucket, existing)| review_bucket(plan, bucket, existing)).collect()
 }
 
-/// Whether a change could give back access that somebody has taken away since the backup. Nobody
-/// can have taken access away from an access key that the cluster lacks, or from a bucket that is
-/// not in use.
-fn may_undo_decision(
-    change: &Change,
-    buckets_in_use: &BTreeSet<String>,
-    target: &Inventory,
-) -> bool {
-    let is_known = |id: &String| target.keys.iter().any(|key| key.id == *id);
+/// Describes a withheld change. A permission gets the name of its access key, because the owner
+/// must recognise a stolen one.
+fn describe_access(mut change: Change, keys: &[InventoryKey]) -> String {
+    if let Change::Allow(access) = &mut change
+        && let Some(key) = keys.iter().find(|key| key.id == access.key)
+    {
+        access.key = format!("{} ({})", key.id, key.name);
+    }
+    change.describe_unsigned(Dialect::Import)
+}
+
+/// The access keys and buckets that the cluster has before the restore.
+struct PresentAccess<'a> {
+    keys: &'a [InventoryKey],
+    /// The buckets in use, by the names that they have in the plan.
+    buckets: BTreeMap<String, &'a InventoryBucket>,
+}
+
+/// Whether a change lets an access key or the public do more than the `cluster` allows now.
+fn gives_access(change: &Change, cluster: &PresentAccess<'_>) -> bool {
+    let find_bucket = |name: &String| cluster.buckets.get(name).copied();
     match change {
-        Change::Allow(access) => buckets_in_use.contains(&access.bucket) && is_known(&access.key),
-        // A global alias, which belongs to no access key, is also an address at which the public
-        // finds the bucket.
-        Change::Alias { bucket, key, .. } => key.is_none() && buckets_in_use.contains(bucket),
-        Change::Public { bucket, .. } | Change::Website { bucket, .. } => {
-            buckets_in_use.contains(bucket)
+        Change::Allow(access) => {
+            let present = find_bucket(&access.bucket).and_then(|it| it.find_grant(&access.key));
+            !subtract_grant(&to_grant(access), present).is_empty()
         }
-        Change::CreateBucket { key, .. } | Change::Expiry { key, .. } => is_known(key),
+        Change::Public { bucket, prefixes } => {
+            let present = find_bucket(bucket).and_then(|it| it.public_prefixes.as_deref());
+            publishes_more(prefixes.as_deref(), present)
+        }
+        Change::Expiry { key, expiration } => {
+            let existing = cluster.keys.iter().find(|existing| existing.id == *key);
+            existing.is_none_or(|it| ends_later(expiration.as_deref(), it.expiration.as_deref()))
+        }
+        // A global alias, which has no access key, is a further public address of a bucket in use.
+        Change::Alias { bucket, key, .. } => key.is_none() && find_bucket(bucket).is_some(),
+        Change::CreateBucket { allow, .. } => *allow,
+        Change::Website { site, .. } => site.is_some(),
+        Change::MakeKey { .. } | Change::ImportKey { .. } | Change::ImportKeyFile { .. } => true,
         Change::Role { .. }
         | Change::RemoveLostNode { .. }
         | Change::Parameters(_)
-        | Change::MakeKey { .. }
-        | Change::ImportKey { .. }
-        | Change::ImportKeyFile { .. }
         | Change::KeyQuotas { .. }
         | Change::MakeBucket { .. }
         | Change::Quotas { .. }
         | Change::CorsOrigins { .. }
         | Change::Revoke(_) => false,
+    }
+}
+
+/// The grant that has exactly the permissions of one planned change.
+fn to_grant(access: &KeyAccess) -> Grant {
+    let [read, write, owner] = access.permissions;
+    let permissions = Permissions { read, write, owner };
+    match &access.prefix {
+        Some(prefix) => Grant { prefixes: vec![(prefix.clone(), permissions)], ..Grant::default() },
+        None => Grant { permissions, ..Grant::default() },
+    }
+}
+
+/// Whether the expiry `one` of an access key is later than `other`. `None` means never.
+fn ends_later(one: Option<&str>, other: Option<&str>) -> bool {
+    match (one, other) {
+        (_, None) => false,
+        (None, Some(_)) => true,
+        (Some(one), Some(other)) => {
+            date::parse_iso8601(one.as_bytes()) > date::parse_iso8601(other.as_bytes())
+        }
     }
 }
 
@@ -138,11 +171,11 @@ fn review_bucket(
 ) -> AccessReview {
     let present = existing.map_or_default(InventoryBucket::find_audience);
     let outcome = predict_audience(plan, bucket, existing);
-    let is_in_use = existing.is_some() && !bucket.treatment.is_unfinished();
     AccessReview {
         limit: bucket.audience.clone(),
-        may_exceed_limit: plan.overwrites,
-        withholds_acls: is_in_use && !plan.overwrites,
+        may_exceed_limit: plan.consent == AccessConsent::Given && !bucket.is_audience_final,
+        is_limit_final: bucket.is_audience_final,
+        withholds_acls: plan.consent == AccessConsent::Missing,
         gains: outcome.describe_gains(&present),
         outcome: Some(outcome),
     }
@@ -156,7 +189,7 @@ fn predict_audience(
 ) -> Audience {
     let mut bucket = existing.cloned().unwrap_or_default();
     let has_objects = existing.is_some_and(InventoryBucket::may_have_objects);
-    let settings = plan_settings(source, &bucket.settings, has_objects, plan.overwrites);
+    let settings = plan_settings(source, &bucket.settings, has_objects, plan);
     for (kind, document) in settings.writes {
         bucket.replace_setting(kind, document);
     }
@@ -175,44 +208,64 @@ fn predict_audience(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        admin::change::KeyAccess,
-        transfer::model::{grant::Permissions, inventory::InventoryKey},
-    };
 
     #[test]
-    fn only_known_keys_and_buckets_in_use_have_decisions_to_undo() {
-        let known = InventoryKey { id: "known".to_owned(), ..InventoryKey::default() };
-        let cluster = Inventory { keys: vec![known], ..Inventory::default() };
-        let allow = |bucket: &str, key: &str| {
-            let permissions = Permissions::ALL.into();
-            Change::Allow(KeyAccess {
-                bucket: bucket.into(),
-                key: key.into(),
-                permissions,
-                prefix: None,
-            })
+    fn only_changes_beyond_the_present_access_need_consent() {
+        let expiration = Some("2030-01-01T00:00:00Z".to_owned());
+        let keys = [InventoryKey { id: "app".into(), expiration, ..InventoryKey::default() }];
+        let bucket = InventoryBucket {
+            grants: vec![Grant::full("app")],
+            public_prefixes: Some(vec!["web/".to_owned()]),
+            ..InventoryBucket::default()
         };
-        let alias = |key: Option<&str>| Change::Alias {
+        let cluster = PresentAccess { keys: &keys, buckets: [("used".to_owned(), &bucket)].into() };
+        let access = |bucket: &str, key: &str| KeyAccess {
+            bucket: bucket.into(),
+            key: key.into(),
+            permissions: Permissions::ALL.into(),
+            prefix: None,
+        };
+        let publish = |prefixes: Option<&str>| Change::Public {
             bucket: "used".into(),
+            prefixes: prefixes.map(|all| all.split_whitespace().map(str::to_owned).collect()),
+        };
+        let expire = |time: Option<&str>| Change::Expiry {
+            key: "app".into(),
+            expiration: time.map(str::to_owned),
+        };
+        let alias = |bucket: &str, key: Option<&str>| Change::Alias {
+            bucket: bucket.into(),
             alias: "name".into(),
             key: key.map(str::to_owned),
         };
-        let publish =
-            |bucket: &str| Change::Public { bucket: bucket.into(), prefixes: Some(Vec::new()) };
-        for (row, (change, may_undo)) in (1..).zip([
-            (allow("used", "known"), true),
-            (allow("used", "restored"), false),
-            (allow("new", "known"), false),
-            (alias(None), true),
-            (alias(Some("known")), false),
-            (publish("used"), true),
-            (publish("new"), false),
-            (Change::CreateBucket { key: "known".into(), allow: true }, true),
-            (Change::Expiry { key: "known".into(), expiration: None }, true),
+        let import_key = Change::ImportKey {
+            id: "old".into(),
+            name: "old".into(),
+            secret: "secret".into(),
+            expiration: None,
+        };
+        for (row, (change, expected)) in (1..).zip([
+            (Change::Allow(access("used", "denied")), true),
+            (Change::Allow(access("new", "app")), true),
+            (Change::Allow(access("used", "app")), false),
+            (Change::Revoke(access("used", "app")), false),
+            // The empty text publishes all objects.
+            (publish(Some("")), true),
+            (publish(Some("mail/")), true),
+            (publish(Some("web/a/")), false),
+            (publish(None), false),
+            (expire(None), true),
+            (expire(Some("2031-01-01T00:00:00Z")), true),
+            (expire(Some("2029-01-01T00:00:00Z")), false),
+            (alias("used", None), true),
+            (alias("used", Some("app")), false),
+            (alias("new", None), false),
+            (Change::CreateBucket { key: "app".into(), allow: true }, true),
+            (Change::CreateBucket { key: "app".into(), allow: false }, false),
+            (import_key, true),
+            (Change::Quotas { bucket: "used".into(), max_size: None, max_objects: None }, false),
         ]) {
-            let in_use = ["used".to_owned()].into();
-            assert_eq!(may_undo_decision(&change, &in_use, &cluster), may_undo, "row {row}");
+            assert_eq!(gives_access(&change, &cluster), expected, "row {row}");
         }
     }
 }

@@ -7,6 +7,7 @@
 
 use mews_base::date;
 use mews_s3::request::acl::canned_name;
+use mews_store::table::public::Acl;
 
 use crate::transfer::model::{
     attributes::{Attributes, Retention},
@@ -103,6 +104,11 @@ pub fn plan_updates(source: &Attributes, copy: &Attributes, overwrites: bool) ->
     plan
 }
 
+/// Whether the ACL of `source` would let others do more with `copy`.
+pub fn widens_acl(source: &Attributes, copy: &Attributes) -> bool {
+    source.acl.is_some() && source.acl != copy.acl && copy.acl != Some(Acl::PublicReadWrite)
+}
+
 /// Whether the retention `one` protects a version at least as well as `other`. `None` protects
 /// nothing.
 fn protects_as_well(one: Option<Retention>, other: Option<Retention>) -> bool {
@@ -116,7 +122,6 @@ fn protects_as_well(one: Option<Retention>, other: Option<Retention>) -> bool {
 #[cfg(test)]
 mod tests {
     use mews_base::time::Timestamp;
-    use mews_store::table::public::Acl;
 
     use super::*;
 

@@ -4,8 +4,8 @@
 //! An *inventory* lists the access keys and buckets of a store, and a *grant* is what one access
 //! key may do in one bucket. Whatever the cluster lacks is added: buckets, names and permissions.
 //! Taking something away, or changing the limits of a bucket that is in use, needs `--overwrite`. A
-//! restore reviews this plan afterwards, and takes out the additions that would give somebody
-//! access.
+//! restore reviews this plan afterwards, and takes out the access to which the user has not
+//! consented.
 
 use mews_domain::bucket::mark;
 
@@ -201,29 +201,28 @@ impl<'a> BucketPlanner<'a> {
         }
     }
 
-    /// Plans the quotas and the public prefixes. For a bucket that is in use, both need
-    /// `--overwrite`, because a quota could stop its clients' writes, and a prefix could publish
-    /// their objects.
+    /// Plans the quotas and the public prefixes. In a bucket that is in use, a quota could stop the
+    /// clients' writes, and a prefix could publish their objects, so both need `--overwrite`. A
+    /// restore needs consent for a prefix instead, and `--overwrite` only to replace another one.
     fn plan_limits(&mut self) {
         let InventoryBucket { max_size, max_objects, .. } = *self.bucket;
         let name = self.bucket.name();
-        let mut changes = Vec::new();
+        let is_in_use = self.existing.is_some() && !self.bucket.treatment.is_unfinished();
+        let mut plan_change = |change, needs_overwrite| match needs_overwrite {
+            true => self.plan.plan_overwrite(change),
+            false => self.plan.changes.push(change),
+        };
         let present_quotas =
             self.existing.map(|existing| (existing.max_size, existing.max_objects));
         if present_quotas.unwrap_or_default() != (max_size, max_objects) {
-            changes.push(Change::Quotas { bucket: name.clone(), max_size, max_objects });
+            plan_change(Change::Quotas { bucket: name.clone(), max_size, max_objects }, is_in_use);
         }
         let prefixes = self.bucket.public_prefixes.clone();
-        if self.existing.and_then(|existing| existing.public_prefixes.clone()) != prefixes {
-            changes.push(Change::Public { bucket: name, prefixes });
-        }
-        let is_in_use = self.existing.is_some() && !self.bucket.treatment.is_unfinished();
-        for change in changes {
-            if is_in_use {
-                self.plan.plan_overwrite(change)
-            } else {
-                self.plan.changes.push(change)
-            }
+        let present = self.existing.and_then(|existing| existing.public_prefixes.clone());
+        if present != prefixes {
+            let needs_overwrite =
+                if self.source.purpose.is_restore() { present.is_some() } else { is_in_use };
+            plan_change(Change::Public { bucket: name, prefixes }, needs_overwrite);
         }
     }
 
@@ -297,8 +296,7 @@ impl<'a> BucketPlanner<'a> {
                     }
                 }
                 None => {
-                    let has_access = !subtract_grant(grant, None).is_empty();
-                    if has_access && !self.bucket.unreadable_keys.contains(id) {
+                    if grant.has_permissions() && !self.bucket.unreadable_keys.contains(id) {
                         self.plan.notes.report_omission(format!(
                             "bucket {name}: key {id} has access, but is no key of the source. See \
                              `mews bucket deny`"

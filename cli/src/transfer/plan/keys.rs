@@ -19,8 +19,8 @@ enum KeyVerdict {
     Expire(String),
     /// The source refuses the key for this reason, and the cluster lacks or refuses it, too.
     Disabled(String),
-    /// The key is from a backup, and may have been replaced since, for this reason.
-    Outdated(String),
+    /// The key is from a backup, and the user has not consented to its return.
+    Withheld,
     /// The ID or the secret breaks this rule of Mews.
     Invalid(String),
 }
@@ -39,8 +39,8 @@ fn judge_key(key: &InventoryKey, existing: Option<&InventoryKey>) -> KeyVerdict 
             KeyVerdict::Disabled(reason)
         };
     }
-    if let Some(doubt) = &key.doubt {
-        return KeyVerdict::Outdated(doubt.clone());
+    if key.is_withheld {
+        return KeyVerdict::Withheld;
     }
     match mews_domain::key::check_credentials(&key.id, &key.secret) {
         Ok(_) => KeyVerdict::Transfer,
@@ -61,6 +61,9 @@ pub fn plan_key(
     match judge_key(key, existing) {
         KeyVerdict::Transfer => {
             plan.notes.append(format_args!("key {}", key.id), &key.notes);
+            if let Some(doubt) = &key.doubt {
+                plan.notes.hint(format!("{subject}: restored, although {doubt}"));
+            }
             plan_existence(plan, key, existing, knows_expiry);
             plan_rights(plan, key, existing);
             return true;
@@ -76,9 +79,9 @@ pub fn plan_key(
         KeyVerdict::Disabled(reason) => {
             plan.notes.hint(format!("{subject}: not imported, because {reason}"));
         }
-        KeyVerdict::Outdated(reason) => {
-            plan.notes
-                .report_omission(format!("{subject}: only with --overwrite, because {reason}"));
+        KeyVerdict::Withheld => {
+            let doubt = key.doubt.as_ref().map_or_default(|doubt| format!(", although {doubt}"));
+            plan.notes.withhold_access(format!("{subject} with its permissions{doubt}"));
         }
         KeyVerdict::Invalid(rule) => {
             plan.notes.report_omission(format!("{subject}: not imported: {rule}"))
@@ -143,7 +146,7 @@ mod tests {
             InventoryKey { id: "alice".into(), secret: "a-secret-1".into(), ..Default::default() };
         let namesake = InventoryKey { secret: "another-secret".into(), ..valid.clone() };
         let disabled = InventoryKey { disabled_reason: Some(why()), ..valid.clone() };
-        let outdated = InventoryKey { doubt: Some(why()), ..valid.clone() };
+        let withheld = InventoryKey { is_withheld: true, ..valid.clone() };
         for (source, cluster, verdict) in [
             (&valid, None, KeyVerdict::Transfer),
             (&valid, Some(&valid), KeyVerdict::Transfer),
@@ -152,7 +155,7 @@ mod tests {
             (&disabled, Some(&valid), KeyVerdict::Expire(why())),
             (&disabled, Some(&disabled), KeyVerdict::Disabled(why())),
             (&disabled, None, KeyVerdict::Disabled(why())),
-            (&outdated, None, KeyVerdict::Outdated(why())),
+            (&withheld, None, KeyVerdict::Withheld),
         ] {
             assert_eq!(judge_key(source, cluster), verdict, "{source:?} {cluster:?}");
         }

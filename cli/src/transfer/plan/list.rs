@@ -10,6 +10,7 @@ use crate::{
     transfer::model::{
         inventory::{Inventory, InventoryBucket},
         notes::Notes,
+        options::AccessConsent,
     },
 };
 
@@ -45,6 +46,7 @@ pub struct TransferPlan {
     /// Whether `--overwrite` applies to access keys, settings and permissions. With
     /// `--objects-only`, it applies only to objects.
     pub overwrites: bool,
+    pub consent: AccessConsent,
 }
 
 impl TransferPlan {

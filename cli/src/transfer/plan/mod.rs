@@ -6,7 +6,7 @@
 //! | `changes`, `keys` | buckets, names, quotas, permissions and access keys |
 //! | `settings`, `policy` | the settings of a bucket |
 //! | `versions`, `attributes` | the versions of one key, with their tags, locks and ACLs |
-//! | `access` | the access that a restore must not give |
+//! | `access` | the access that a restore gives only with consent |
 //! | `risks` | which of two states of a bucket gives more access, or deletes more |
 //! | `marks` | the aliases that mark the buckets of an unfinished restore |
 

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::transfer::model::{
     inventory::InventoryBucket,
+    parsed::{ParsedSetting, Website},
     setting::{POLICY, SettingEffect, SettingKind, WEBSITE},
     statement::parse_statements,
 };
@@ -27,8 +28,10 @@ pub fn may_allow_more(kind: SettingKind, one: Option<&str>, other: Option<&str>)
             let lacks_deny = other.iter().any(|it| is_deny(it) && !one.contains(it));
             adds_allow || lacks_deny
         }
-        // Any website shows all objects, so two websites allow the same.
-        SettingEffect::GivesAccess if kind == WEBSITE => other.is_none(),
+        // A website shows all objects, unless it only redirects to another host.
+        SettingEffect::GivesAccess if kind == WEBSITE => {
+            one.is_some() && other.is_none_or(|other| Website::parse(other).redirects_all)
+        }
         SettingEffect::GivesAccess => one.is_some(),
         SettingEffect::RestrictsAccess => other.is_some(),
         SettingEffect::Harmless | SettingEffect::DeletesObjects | SettingEffect::SendsEvents => {
@@ -81,6 +84,7 @@ mod tests {
     use crate::transfer::model::setting::{ACCESS_BLOCK, ACL, CORS, LIFECYCLE};
 
     const ALLOW: Option<&str> = Some(r#"{"Statement": {"Effect": "Allow"}}"#);
+    const REDIRECT: &str = "<WebsiteConfiguration><RedirectAllRequestsTo/></WebsiteConfiguration>";
     const DENY: Option<&str> = Some(r#"{"Statement": {"Effect": "Deny"}}"#);
     const BOTH: Option<&str> = Some(r#"{"Statement": [{"Effect": "Allow"}, {"Effect": "Deny"}]}"#);
 
@@ -99,6 +103,7 @@ mod tests {
             (WEBSITE, Some("one"), Some("other"), false),
             (WEBSITE, Some("one"), None, true),
             (WEBSITE, None, Some("one"), false),
+            (WEBSITE, Some("one"), Some(REDIRECT), true),
             (ACCESS_BLOCK, None, Some("block"), true),
             (ACCESS_BLOCK, Some("block"), None, false),
         ] {

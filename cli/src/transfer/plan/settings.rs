@@ -1,17 +1,19 @@
 //! Decides which settings of the source a bucket of the cluster gets, and when.
 //!
 //! A new setting can do harm in a bucket that is in use: a lifecycle rule deletes objects, and a
-//! policy publishes them. So most changes to such a bucket need `--overwrite`.
+//! policy publishes them. So most changes to such a bucket need `--overwrite`. A restore also needs
+//! the user's consent for each setting that may give access, and that alone adds a missing one.
 //!
 //! Some settings would also hinder the copy itself. For example, older versions cannot be copied
 //! while versioning is suspended. Such a setting is *deferred*: it is written after the objects.
 //! During the copy, the bucket may have a *provisional* document instead, such as enabled
 //! versioning.
 
-use super::policy;
+use super::{list::TransferPlan, policy, risks::may_allow_more};
 use crate::transfer::model::{
     inventory::{InventoryBucket, Treatment},
     notes::Notes,
+    options::AccessConsent,
     parsed::{AccessBlock, ObjectLock, Ownership, ParsedSetting, Versioning},
     setting::{
         ACCESS_BLOCK, ACL, NOTIFICATIONS, OBJECT_LOCK, OWNERSHIP, POLICY, Setting, SettingEffect,
@@ -57,12 +59,12 @@ pub struct SettingsPlan {
 
 /// Compares the settings of `source` with the `existing` ones of the cluster's bucket.
 /// `has_objects` tells whether that bucket has objects, which a new setting could publish or
-/// delete.
+/// delete. `transfer` tells what the user has allowed.
 pub fn plan_settings(
     source: &InventoryBucket,
     existing: &[Setting],
     has_objects: bool,
-    overwrites: bool,
+    transfer: &TransferPlan,
 ) -> SettingsPlan {
     let mut plan = SettingsPlan::default();
     for kind in SettingKind::list_documents() {
@@ -79,8 +81,14 @@ pub fn plan_settings(
             wanted = present;
         }
         let setting = SettingPair { source, kind, wanted, present };
-        let may_write = overwrites || setting.is_safe_to_write(has_objects);
-        if plan.decide_write(&setting, may_write) {
+        let may_replace = transfer.overwrites || setting.is_safe_to_write(has_objects);
+        let may_write = may_replace || setting.is_restored_addition();
+        let needs_consent = setting.restores_access() || !may_replace;
+        let is_withheld = may_write && needs_consent && transfer.consent == AccessConsent::Missing;
+        if is_withheld && setting.needs_change() {
+            plan.note_withheld(&setting);
+            plan.features.note_setting(kind, present);
+        } else if plan.decide_write(&setting, may_write) {
             plan.schedule_write(kind, wanted, source.is_from_files());
         } else {
             plan.features.note_setting(kind, present);
@@ -140,6 +148,22 @@ impl SettingPair<'_> {
             (Some(wanted), Some(present)) => wanted != present,
             (None, Some(_)) => is_risky(kind) && !self.source.unknown_settings.contains(&kind),
         }
+    }
+
+    /// Whether a restore would let somebody do more by this change.
+    fn restores_access(&self) -> bool {
+        self.source.is_from_files()
+            && may_allow_more(self.kind, self.wanted, self.present)
+            && !self.is_deferred_write()
+    }
+
+    /// Whether a restore would add a policy, ACL or website that the bucket lacks. Consent suffices
+    /// for that, because `--overwrite` would also replace newer objects. It includes a policy that
+    /// only denies, without which the bucket could not get its permissions.
+    fn is_restored_addition(&self) -> bool {
+        self.source.is_from_files()
+            && self.present.is_none()
+            && self.kind.effect() == SettingEffect::GivesAccess
     }
 
     /// Whether the change needs no `--overwrite`, because it cannot undo anybody's decision.
@@ -204,6 +228,23 @@ impl SettingPair<'_> {
 }
 
 impl SettingsPlan {
+    /// Reports a setting that stays as it is for lack of consent, and the risks of that.
+    fn note_withheld(&mut self, setting: &SettingPair<'_>) {
+        let SettingPair { kind, wanted, present, .. } = *setting;
+        let name = kind.title();
+        self.notes.withhold_access(format!("{name} as in the backup"));
+        if present.is_some() && may_allow_more(kind, present, wanted) {
+            self.notes.report_omission(format!(
+                "{name}: changed since the backup, and may give access. Check that"
+            ));
+        } else if kind == POLICY && present.is_none() && wanted.is_some_and(statement::has_deny) {
+            self.notes.report_omission(
+                "policy: not restored, so its Deny is not in force. Set the policy before you \
+                 give any access",
+            );
+        }
+    }
+
     /// Returns whether a setting is to be written. If it differs but must stay, a note says why.
     fn decide_write(&mut self, setting: &SettingPair<'_>, may_write: bool) -> bool {
         let SettingPair { source, kind, wanted, present } = *setting;
@@ -295,7 +336,50 @@ mod tests {
         overwrites: bool,
     ) -> SettingsPlan {
         let source = InventoryBucket { settings: to_settings(source), ..Default::default() };
-        plan_settings(&source, &to_settings(existing), true, overwrites)
+        let transfer = TransferPlan { overwrites, ..TransferPlan::default() };
+        plan_settings(&source, &to_settings(existing), true, &transfer)
+    }
+
+    fn build_restored_bucket(treatment: Treatment) -> InventoryBucket {
+        let files = FileBucket { origin: FileOrigin::Plain("dir".into()), prefix: String::new() };
+        let object_source = Some(ObjectSource::Files(Rc::new(files)));
+        InventoryBucket { treatment, object_source, ..InventoryBucket::default() }
+    }
+
+    #[test]
+    fn restored_access_needs_consent_and_replaces_a_setting_only_with_overwrite() {
+        use AccessConsent::{Given, Missing};
+        use Treatment::{Compare, Create};
+        let allow = Some(r#"{"Statement": {"Effect": "Allow"}}"#);
+        let deny = Some(r#"{"Statement": {"Effect": "Deny"}}"#);
+        // The last two columns say whether the policy is written, and whether it is withheld.
+        for (treatment, wanted, present, overwrites, consent, is_written, is_withheld) in [
+            (Create, allow, None, false, Missing, false, true),
+            (Create, allow, None, false, Given, true, false),
+            (Create, deny, None, false, Missing, true, false),
+            (Compare, allow, None, true, Missing, false, true),
+            (Compare, allow, None, false, Given, true, false),
+            (Compare, deny, None, false, Missing, false, true),
+            (Compare, deny, None, false, Given, true, false),
+            (Compare, allow, deny, false, Given, false, false),
+            (Compare, allow, deny, true, Missing, false, true),
+            (Compare, allow, deny, true, Given, true, false),
+            (Compare, None, deny, true, Missing, false, true),
+            (Compare, None, allow, true, Missing, true, false),
+            (Compare, None, None, false, Missing, false, false),
+        ] {
+            let to_policy =
+                |text: Option<&str>| to_settings(text.map(|it| (POLICY, it)).as_slice());
+            let source =
+                InventoryBucket { settings: to_policy(wanted), ..build_restored_bucket(treatment) };
+            let transfer = TransferPlan { overwrites, consent, ..TransferPlan::default() };
+            let plan = plan_settings(&source, &to_policy(present), true, &transfer);
+            assert_eq!(
+                (!plan.writes.is_empty(), !plan.notes.withheld.is_empty()),
+                (is_written, is_withheld),
+                "{treatment:?} {wanted:?} {present:?} {overwrites} {consent:?}"
+            );
+        }
     }
 
     #[test]
@@ -324,9 +408,10 @@ mod tests {
         let settings = deny("new");
         let unreadable_keys = ["old".to_owned()].into();
         let source = InventoryBucket { settings, unreadable_keys, ..Default::default() };
-        let kept = plan_settings(&source, &deny("old"), true, true);
+        let transfer = &TransferPlan { overwrites: true, ..TransferPlan::default() };
+        let kept = plan_settings(&source, &deny("old"), true, transfer);
         assert!(kept.writes.is_empty() && kept.features.lacks_denial, "{kept:?}");
-        assert_eq!(plan_settings(&source, &deny("older"), true, true).writes.len(), 1);
+        assert_eq!(plan_settings(&source, &deny("older"), true, transfer).writes.len(), 1);
     }
 
     #[test]
@@ -344,11 +429,7 @@ mod tests {
             (Compare, OBJECT_LOCK, None, false, true),
             (Compare, OBJECT_LOCK, None, true, false),
         ] {
-            let files =
-                FileBucket { origin: FileOrigin::Plain("dir".into()), prefix: String::new() };
-            let object_source = Some(ObjectSource::Files(Rc::new(files)));
-            let source =
-                &InventoryBucket { treatment, object_source, ..InventoryBucket::default() };
+            let source = &build_restored_bucket(treatment);
             let setting = SettingPair { source, kind, wanted: Some("wanted"), present };
             let row = (treatment, kind.title(), present, has_objects);
             assert_eq!(setting.is_safe_to_write(has_objects), is_safe, "{row:?}");

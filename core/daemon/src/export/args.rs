@@ -11,7 +11,8 @@ use crate::moment::{Moment, parse_moment};
     subcommand,
     name = "export",
     example = "Undo a deletion from two hours ago while the node is running:\n  {command_name} \
-               /mnt/usb/rescue --at 2h --bucket photos\n  mews restore /mnt/usb/rescue",
+               /mnt/usb/rescue --at 2h --bucket photos\n  mews restore /mnt/usb/rescue \
+               --allow-access",
     example = "Export a stopped node:\n  {command_name} /mnt/usb/rescue --config \
                /etc/mews/mews.toml",
     example = "Combine the disks of two nodes:\n  {command_name} /mnt/usb/rescue --dir /mnt/a/mews \

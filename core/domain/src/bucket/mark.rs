@@ -2,13 +2,13 @@
 //!
 //! | mark | alias | says that |
 //! |---|---|---|
-//! | access mark | `unfinished-restore-NAME-access` | a new bucket lacks its permissions |
+//! | access mark | `unfinished-restore-NAME-access` | a new bucket lacks its first settings |
 //! | creation mark | `unfinished-restore-NAME` | a new bucket lacks its last settings |
 //! | copy mark | `unfinished-restore-ID-SCOPE` | a bucket, new or in use, may lack objects |
 //!
 //! `NAME` is a hash of the bucket's name in the backup, and `ID` one of its ID in the cluster. The
-//! first two marks let a repeated restore give access and replace settings, so a bucket in use
-//! only gets the third.
+//! first two marks let a repeated restore write settings, so a bucket in use only gets the third.
+//! No mark stands for the user's consent to access.
 
 use mews_base::id::BucketId;
 use mews_store::table::access::{BucketRow, RESTORE_MARK_PREFIX};

@@ -70,7 +70,7 @@ fn backup_of_0_4_0_is_restored_searched_and_continued() {
         ["restore", &backup, "--bucket", "photos", "--bucket", "plain", "--keys", "--yes"];
     // Only the first of its two runs had `--keys`.
     site.expect(&restore, 1, "may have been changed or deleted since run 1");
-    site.run_ok(&[&restore[..], &["--overwrite"]].concat());
+    site.run_ok(&[&restore[..], &["--allow-access"]].concat());
     check_and_continue_sample(&site, backup);
 }
 

@@ -1,5 +1,6 @@
 //! `mews backup` and `mews restore`, between daemons and real folders.
 
+mod access;
 mod continued;
 mod damaged_row;
 mod disks;
@@ -9,6 +10,7 @@ mod lost;
 mod pages;
 pub(crate) mod random;
 mod restore;
+mod runs;
 mod store;
 mod unfinished;
 
@@ -21,6 +23,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use random::proxy::Proxy;
 use serde_json::Value;
 pub(crate) use store::find_elements;
 use store::{Bucket, dump_store};
@@ -87,6 +90,24 @@ impl Site {
         Bucket { daemon: &self.daemon, name }
     }
 
+    /// Runs `mews`, and kills it when it sends a request with this method for the object `key`.
+    fn interrupt_command(&self, args: &[&str], (method, key): (&str, &str)) {
+        let mut proxy = Proxy::bind();
+        let url = proxy.format_url();
+        let mut command =
+            self.command(&[&["--admin", &url], args, &["--connections", "1"]].concat());
+        let mut child = command.stderr(Stdio::null()).spawn().expect("mews runs");
+        loop {
+            let request = proxy.take_request(&mut child).expect("the request for the object");
+            if request.line.starts_with(method) && request.line.contains(key) {
+                child.kill().expect("it is a child");
+                break;
+            }
+            request.forward_to(self.daemon.admin());
+        }
+        child.wait().expect("it ends");
+    }
+
     /// Creates a bucket that the default key owns.
     fn create_bucket<'a>(&'a self, name: &'a str) -> Bucket<'a> {
         self.run_ok(&["bucket", "create", name]);
@@ -143,7 +164,7 @@ fn a_folder_of_photos_equals_its_backup_and_survives_the_deletion_of_everything(
     );
     let runs = site.json(&["backup", "runs", &backup]);
     site.expect(
-        &["restore", &backup, "--at", runs[1]["started"].as_str().expect("a time"), "--yes"],
+        &["restore", &backup, "--at", runs[1]["ended"].as_str().expect("a time"), "--yes"],
         0,
         "as of run 2",
     );
@@ -174,7 +195,7 @@ fn changed_tags_acls_and_locks_are_noticed_without_a_transfer() {
         bucket.send_ok("PUT", ("a", query), headers, body.as_bytes());
         let report = site.json(&["backup", &backup]);
         assert_eq!([&report["retired"], &report["copiedBytes"]], [1, 0], "{query}");
-        target.run_ok(&["restore", &backup, "--yes", "--overwrite"]);
+        target.run_ok(&["restore", &backup, "--yes", "--overwrite", "--allow-access"]);
         assert_eq!(dump_store(&target, &["locked"]), dump_store(&site, &["locked"]));
     }
 }
@@ -200,8 +221,9 @@ fn restore_overwrites_nothing_newer_unless_told() {
     assert_eq!(["docs/a", "docs/b", "other"].map(|key| bucket.get(key)), ["new", "old", "404"]);
     site.run_ok(&[&prefix[..], &["--overwrite"]].concat());
     assert_eq!(bucket.get("docs/a"), "old");
-    let text = site.expect(&["restore", &backup, "--yes"], 1, "website: different in the cluster");
-    assert!(text.contains("to read: only with --overwrite"), "{text}");
+    let text =
+        site.expect(&["restore", &backup, "--yes"], 1, "website as in the backup: only with");
+    assert!(text.contains("(thief) to read: only with --allow-access"), "{text}");
     let info = site.json(&["bucket", "info", BUCKET]);
     assert_eq!(
         (&info["websiteAccess"], info["keys"].as_array().unwrap().len()),
@@ -301,7 +323,7 @@ fn restore_into_an_emptied_bucket_does_not_publish_it_again() {
     site.run_ok(&["backup", &backup]);
     site.run_ok(&["bucket", "website", BUCKET, "--deny"]);
     bucket.send_ok("DELETE", ("a", ""), &[], b"");
-    site.expect(&["restore", &backup, "--yes"], 1, "website: different in the cluster");
+    site.expect(&["restore", &backup, "--yes"], 1, "website as in the backup: only with");
     assert_eq!(bucket.get("a"), "content");
     assert_eq!(site.json(&["bucket", "info", BUCKET])["websiteAccess"], false);
 }
@@ -355,7 +377,7 @@ fn token_that_only_reads_backs_up_despite_a_policy_and_keys_need_more() {
     assert_eq!(file.permissions().mode() & 0o777, 0o600);
     target.expect(&["restore", &backup, "--yes"], 0, "Copied 1 object");
     target.expect(&["key", "info", "app"], 1, "app");
-    target.run_ok(&["restore", &backup, "--keys", "--yes"]);
+    target.run_ok(&["restore", &backup, "--keys", "--allow-access", "--yes"]);
     assert_eq!(target.json(&["key", "info", "app", "--show-secret"])["secretAccessKey"], secret);
     assert_eq!(target.bucket("closed").get("a"), "403");
 }

@@ -228,7 +228,7 @@ fn fill_store(site: &Site, dice: &mut Dice) {
 /// Restores into an empty store, once interrupted.
 fn assert_restores(backup: &str, options: &[&str], expected: &[String], dice: &mut Dice) {
     let target = Site::start();
-    let restore = [&["restore", backup, "--yes"], options].concat();
+    let restore = [&["restore", backup, "--allow-access", "--yes"], options].concat();
     kill_after(target.command(&restore), dice.roll(1500));
     target.run_ok(&restore);
     let found = dump_store(&target, &BUCKETS);

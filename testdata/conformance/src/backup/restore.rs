@@ -13,7 +13,7 @@ fn flip_bit(path: &str) {
     fs::write(path, bytes).expect("a file");
 }
 
-fn is_public(site: &Site, bucket: &str) -> bool {
+pub(super) fn is_public(site: &Site, bucket: &str) -> bool {
     site.json(&["bucket", "info", bucket])["publicRead"]["enabled"] == true
 }
 
@@ -37,12 +37,12 @@ fn restore_publishes_nothing_unless_told_and_names_it_then() {
     site.run_ok(&["bucket", "unalias", "share"]);
 
     let text = site.expect(&["restore", &backup, "--yes"], 1, "would become public");
-    assert!(text.contains("without its public ACL"), "{text}");
+    assert!(text.contains("the public ACL of 1 object (flyer)"), "{text}");
     assert_eq!([bucket.get("passport"), site.bucket("family").get("flyer")], ["404", "flyer"]);
     site.expect(&["bucket", "info", "share"], 1, "share");
     assert!(!is_public(&site, "family"));
 
-    let told = ["restore", &backup, "--bucket", BUCKET, "--prefix", "pass", "--overwrite"];
+    let told = ["restore", &backup, "--bucket", BUCKET, "--prefix", "pass", "--allow-access"];
     site.expect(&told, 2, "It makes public: 1 object in conformance");
     site.run_ok(&[&told[..], &["--yes"]].concat());
     assert_eq!(bucket.get("passport"), "private");
@@ -81,7 +81,7 @@ fn new_store_gets_its_default_bucket_and_only_current_secrets() {
     flip_bit(&site.path("backup/.mews/runs/000002.keys.json"));
     target.expect(&keys, 1, "access keys as of run 1");
     target.expect(&["key", "info", "phone"], 1, "phone");
-    target.expect(&[&keys[..], &["--overwrite"]].concat(), 1, "keys.json is damaged");
+    target.expect(&[&keys[..], &["--allow-access"]].concat(), 1, "keys.json is damaged");
     target.run_ok(&["key", "info", "phone"]);
 }
 
@@ -135,7 +135,7 @@ fn damaged_documents_cost_only_the_settings() {
     site.run_ok(&["backup", &backup]);
     site.run_ok(&["bucket", "delete", "photos", "--force", "--yes"]);
     flip_bit(&site.path("backup/.mews/runs/000001.json"));
-    site.expect(&["restore", &backup, "--yes"], 0, "its second copy is sound");
+    site.expect(&["restore", &backup, "--allow-access", "--yes"], 0, "its second copy is sound");
     assert!(is_public(&site, "photos"));
     assert!(photos.list_versions().len() == 3, "the key has its permissions again");
 
@@ -168,23 +168,42 @@ fn earlier_run_and_repeated_restore_revive_no_withdrawn_access() {
     site.run_ok(&["backup", &backup]);
     site.run_ok(&["bucket", "delete", "photos", "--force", "--yes"]);
     let restore = ["restore", &backup, "--at", "1", "--yes"];
-    site.expect(&restore, 1, "has lost permissions in a later run");
+    site.expect(&restore, 1, "public read access: only with --allow-access");
     assert_closed();
-    site.run_ok(&[&restore[..], &["--overwrite"]].concat());
+    site.run_ok(&[&restore[..], &["--allow-access"]].concat());
     assert!(is_public(&site, "photos"));
 
     // As after an interruption during the copies.
     let mark = "unfinished-restore-84a6dae49cf04812";
     site.run_ok(&["bucket", "alias", "photos", mark]);
     withdraw();
-    site.expect(&restore, 1, "only with --overwrite");
+    site.expect(&restore, 1, "only with --allow-access");
     assert_closed();
     site.expect(&["bucket", "info", mark], 1, mark);
 
     // The backup does not know the new ID, so the question must name the twin.
     site.run_ok(&["bucket", "alias", "photos", "family"]);
     site.run_ok(&["bucket", "unalias", "photos"]);
-    site.expect(&["restore", &backup, "--at", "1", "--overwrite"], 2, "public: the bucket photos");
+    let twin = ["restore", &backup, "--at", "1", "--allow-access"];
+    site.expect(&twin, 2, "public: the bucket photos");
+}
+
+#[test]
+fn no_older_version_becomes_current_if_the_current_file_is_damaged_or_missing() {
+    let site = Site::start();
+    let target = Site::start();
+    let backup = site.path("backup");
+    let bucket = site.bucket(BUCKET);
+    bucket.set_versioning("Enabled");
+    for key in ["damaged", "missing", "sound"] {
+        ["address", "redacted"].iter().for_each(|content| bucket.put(key, content.as_bytes()));
+    }
+    site.run_ok(&["backup", &backup]);
+    fs::write(format!("{backup}/{BUCKET}/damaged"), "Redacted").unwrap();
+    fs::remove_file(format!("{backup}/{BUCKET}/missing")).unwrap();
+    target.expect(&["restore", &backup, "--yes"], 1, "its file in the backup is damaged");
+    let contents = ["damaged", "missing", "sound"].map(|key| target.bucket(BUCKET).get(key));
+    assert_eq!(contents, ["404", "404", "redacted"]);
 }
 
 #[test]
@@ -240,7 +259,7 @@ fn restore_of_only_objects_replaces_contents_and_gives_no_access() {
     site.run_ok(&["bucket", "allow", "deleted", "--key", ACCESS_KEY, "--read"]);
     assert_eq!(site.bucket("deleted").get("page"), "page");
 
-    site.run_ok(&["restore", &backup, "--overwrite", "--yes"]);
+    site.run_ok(&["restore", &backup, "--allow-access", "--yes"]);
     assert!(may_write("documents") && is_public(&site, "documents"));
 }
 

@@ -1,28 +1,9 @@
 //! A restore that is interrupted, or cannot copy all objects.
 
-use std::process::Stdio;
-
-use super::{Site, lost::wait_for_question, random::proxy::Proxy};
+use super::{Site, lost::wait_for_question};
 use crate::daemon::BUCKET;
 
 const WARNING: &str = "has not finished";
-
-/// Starts a restore, and kills it when it sends the object with the key `last`.
-fn interrupt_restore(site: &Site, backup: &str, last: &str) {
-    let mut proxy = Proxy::bind();
-    let url = proxy.format_url();
-    let args = ["--admin", &url, "restore", backup, "--yes", "--connections", "1"];
-    let mut child = site.command(&args).stderr(Stdio::null()).spawn().expect("mews runs");
-    loop {
-        let request = proxy.take_request(&mut child).expect("the upload of the object");
-        if request.line.starts_with("PUT") && request.line.contains(last) {
-            child.kill().expect("it is a child");
-            break;
-        }
-        request.forward_to(site.daemon.admin());
-    }
-    child.wait().expect("it ends");
-}
 
 #[test]
 fn an_interrupted_restore_is_a_warning_until_it_is_repeated() {
@@ -33,7 +14,7 @@ fn an_interrupted_restore_is_a_warning_until_it_is_repeated() {
     let videos = old.create_bucket("videos");
     keys.iter().for_each(|key| videos.put(key, key.as_bytes()));
     old.run_ok(&["backup", &backup]);
-    interrupt_restore(&site, &backup, "c-third");
+    site.interrupt_command(&["restore", &backup, "--yes"], ("PUT", "c-third"));
     site.expect(&["fix"], 1, "The restore of the bucket videos has not finished");
     site.expect(&["backup", &backup, "--adopt"], 1, "--adopt is refused");
 

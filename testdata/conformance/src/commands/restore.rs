@@ -26,7 +26,7 @@ fn overwrite_at_a_terminal_asks_about_access_separately() {
     for (answer, has_access) in [(Some("n"), false), (Some("y"), true), (None, true)] {
         overwrite_letter(b"encrypted");
         let reply = |shown: &str| {
-            if shown.ends_with("only the objects come back. [y/N] ") {
+            if shown.ends_with("Restore this access, too? [y/N] ") {
                 Some(answer.expect("no question about access").to_owned())
             } else if shown.ends_with("Continue? [y/N] ") {
                 Some("y".to_owned())
@@ -35,13 +35,16 @@ fn overwrite_at_a_terminal_asks_about_access_separately() {
             }
         };
         let (code, shown) = converse(cli, &["restore", &backup, "--overwrite"], reply);
-        assert!(code == Some(0) && shown.contains("Copied 1 object"), "{answer:?}: {shown}");
+        assert!(
+            code == Some(i32::from(!has_access)) && shown.contains("Copied 1 object"),
+            "{answer:?}: {shown}"
+        );
         assert_eq!(may_write(), has_access, "{answer:?}: {shown}");
     }
 }
 
 #[test]
-fn question_about_access_lists_no_removal_and_tells_what_a_no_keeps() {
+fn question_about_access_names_the_key_and_a_no_still_removes_a_new_website() {
     let cli = &CliRunner::start(&programs::mewsd());
     let scratch = tempfile::tempdir().expect("a folder");
     let backup = scratch.path().join("backup").display().to_string();
@@ -51,9 +54,13 @@ fn question_about_access_lists_no_removal_and_tells_what_a_no_keeps() {
     cli.run_ok(&["bucket", "deny", BUCKET, "--key", "leaked", "--write"]);
     cli.run_ok(&["bucket", "website", BUCKET, "--allow"]);
 
-    let reply = |shown: &str| if shown.ends_with("[y/N] ") { Some("n".to_owned()) } else { None };
+    let reply = |shown: &str| {
+        let answer = if shown.ends_with("Continue? [y/N] ") { "y" } else { "n" };
+        shown.ends_with("[y/N] ").then(|| answer.to_owned())
+    };
     let (code, shown) = converse(cli, &["restore", &backup, "--overwrite"], reply);
-    let (given, kept) = shown.split_once("After a no").expect(&shown);
-    assert!(!given.contains("website"), "{shown}");
-    assert!(code == Some(1) && kept.contains("website: changed since the backup"), "{shown}");
+    let (question, _) = shown.split_once("Restore this access").expect(&shown);
+    assert!(question.contains("(leaked) to write") && !question.contains("website"), "{shown}");
+    assert_eq!(code, Some(1), "{shown}");
+    assert_eq!(cli.json(&["bucket", "info", BUCKET])["websiteAccess"], false);
 }
