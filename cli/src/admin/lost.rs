@@ -44,7 +44,7 @@ pub fn run_lost(client: Client, as_json: bool) -> Result<Output, Failure> {
     let mut summary = Summary::default();
     let mut progress = ProgressPrinter::new();
     follow_pages(|after| {
-        let request = LostListRequest { after };
+        let request = LostListRequest { after, ..LostListRequest::default() };
         let page = client.post(call::ListLostObjects, &request)?.parse()?;
         let mut text = String::new();
         if as_json && request.after.is_none() {

@@ -10,25 +10,27 @@ use mews_cluster::{
     problem::{code, format_id},
     task::Cx,
 };
-use mews_job::block::lost::{self, Loss, LostPage};
+use mews_job::block::lost::{self, Loss, LostPage, SearchArea};
 use mews_store::table::key;
 
-use crate::{cluster, error::AdminError, row, undo};
+use crate::{cluster, error::AdminError, record_pages::check_key_length, row, undo};
 
 pub(super) async fn list_objects(
     cx: &Cx,
     request: Option<LostListRequest>,
 ) -> Result<api::ListLostObjectsResponse, AdminError> {
-    let from = row::parse_after(request.unwrap_or_default().after)?;
+    let LostListRequest { bucket_id, prefix, after } = request.unwrap_or_default();
+    let from = row::parse_after(after)?;
     if !cx.view().has_role() || cx.view().recovering {
         return Err(AdminError::invalid(
             "this node has no role or is catching up, so it may not know all buckets; retry later, \
              or use --admin with another node",
         ));
     }
+    let area = select_area(cx, bucket_id.as_deref(), prefix.as_deref()).await?;
     let is_first = from.is_empty();
     let began = cx.now().mono;
-    let page = lost::list_lost(cx, from).await?;
+    let page = lost::list_lost(cx, area, from).await?;
     // Millions of objects may be lost, and the offers should at most double the time of their
     // listing.
     let undo_time = if is_first || page.next.is_none() {
@@ -64,6 +66,24 @@ pub(super) async fn list_objects(
         thousandths: page.next.as_deref().map_or(1000, key::thousandths_before),
         next: page.next.map(hex::encode),
     })
+}
+
+async fn select_area(
+    cx: &Cx,
+    bucket_id: Option<&str>,
+    prefix: Option<&str>,
+) -> Result<SearchArea, AdminError> {
+    let Some(bucket_id) = bucket_id else {
+        return match prefix {
+            None => Ok(SearchArea::of_cluster(cx)),
+            Some(_) => Err(AdminError::invalid("`prefix` needs `bucketId`")),
+        };
+    };
+    let id = row::parse_bucket_id(bucket_id)?;
+    let prefix = check_key_length("prefix", prefix.unwrap_or_default())?;
+    // A quorum confirms the row, because this node alone may not know of the bucket's new shards.
+    let bucket = mews_domain::bucket::get(cx, id).await?;
+    Ok(SearchArea::of_bucket(id, &bucket, prefix))
 }
 
 /// An object is found by its row, so one whose row is lost or out of reach has no name any more.

@@ -206,7 +206,7 @@ fn parse_limit(query: &AdminQuery) -> Result<usize, AdminError> {
     })
 }
 
-fn check_key_length<'a>(parameter: &str, key: &'a str) -> Result<&'a [u8], AdminError> {
+pub(super) fn check_key_length<'a>(parameter: &str, key: &'a str) -> Result<&'a [u8], AdminError> {
     if key.len() > KEY_MAX {
         return Err(AdminError::invalid(format!("`{parameter}` is longer than {KEY_MAX} bytes")));
     }

@@ -19,6 +19,7 @@ mod keys;
 mod limits;
 mod listings;
 mod losses;
+mod lost_in_bucket;
 mod many_nodes;
 mod names;
 mod objects;

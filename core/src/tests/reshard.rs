@@ -192,6 +192,20 @@ fn listings_are_unchanged_during_reshard() {
 }
 
 #[test]
+fn search_in_one_bucket_finds_lost_objects_in_old_and_new_shards() {
+    let mut cluster = filled_cluster();
+    let bucket = cluster.admin(0, "GetBucketInfo?globalAlias=bucket", &Value::Null).ok();
+    drop(run_move_until(&mut cluster, in_transit("c")));
+    cluster.hosts.iter().for_each(|host| host.lose_blocks());
+    let request = serde_json::json!({ "bucketId": bucket["id"] });
+    let page = cluster.admin(GATEWAY, "ListLostObjects", &request).ok();
+    let is_lost = |key: &str| page["objects"].as_array().unwrap().iter().any(|it| it["key"] == key);
+    let row = bucket_row(&cluster, 0);
+    assert!(row.shard_of(b"b/1") >= row.shards && row.shard_of(b"e") < row.shards);
+    assert!(is_lost("b/1") && is_lost("e"), "{page}");
+}
+
+#[test]
 #[ignore = "left to .ci/run"]
 fn object_records_are_unchanged_during_reshard() {
     let mut cluster = filled_cluster();

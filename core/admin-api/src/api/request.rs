@@ -491,8 +491,14 @@ pub struct OldKeyListRequest {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ListLostObjectsRequest"))]
-#[serde(deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct LostListRequest {
+    /// Check only the objects of this bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket_id: Option<String>,
+    /// Check only the keys with this prefix. It needs `bucketId`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
     /// The value of `next` in the last answer.
     pub after: Option<String>,
 }

@@ -90,8 +90,8 @@ calls! {
     /// Encrypt new objects with a new key, on all nodes. Not in Garage.
     RotateEncryptionKey() -> RotateEncryptionKeyResponse:
         "Cluster", Post, Changes("encryption status");
-    /// Check a page of all objects and versions, and list those whose data no reachable node has.
-    /// Not in Garage.
+    /// Check a page of the objects and versions of the cluster or of a bucket, and list those whose
+    /// data no reachable node has. Not in Garage.
     ListLostObjects(Option<LostListRequest>) -> ListLostObjectsResponse:
         "Cluster", Post, Reads;
     /// List the TLS certificates that the cluster gets by ACME. Not in Garage.

@@ -233,7 +233,8 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
     let mut doubts = BTreeSet::new();
     let mut after = None;
     for _ in 0..LOST_PAGES_MAX {
-        let page = match lost::list_objects(cx, Some(api::LostListRequest { after })).await {
+        let request = api::LostListRequest { after, ..Default::default() };
+        let page = match lost::list_objects(cx, Some(request)).await {
             Ok(page) => page,
             Err(error) => return vec![format!("Cannot list the lost objects: {}.", error.message)],
         };

@@ -1,5 +1,5 @@
-//! Finds the objects and versions of the whole cluster whose data no reachable node has. It changes
-//! nothing.
+//! Finds the objects and versions whose data no reachable node has, in the whole cluster or in one
+//! bucket. It changes nothing.
 //!
 //! It asks the nodes for each block's file. Their lists of failed fetches would miss the blocks
 //! that they have not tried yet, and those whose references are lost too.
@@ -21,7 +21,9 @@ use mews_domain::{
 use mews_store::{
     Rows, StoreError, Stored, Table,
     table::{
-        self, key,
+        self,
+        access::BucketRow,
+        key::{self, RowRange},
         object::{Content, ObjectRow},
     },
 };
@@ -66,19 +68,46 @@ pub struct LostPage {
     pub next: Option<Vec<u8>>,
 }
 
-/// Checks the rows of objects from the key `from` on, for about `CALL_TIME`.
-pub async fn list_lost(cx: &Cx, mut from: Vec<u8>) -> Result<LostPage, PeerError> {
+/// The rows of objects that a search checks: disjoint ranges in the order of their keys, each with
+/// a position whose replicas have it.
+pub struct SearchArea(Vec<(Position, RowRange)>);
+
+impl SearchArea {
+    /// All rows, including those whose bucket is unknown.
+    pub fn of_cluster(cx: &Cx) -> Self {
+        let partitions = cx.view().ring.partitions().into_iter();
+        Self(partitions.map(|partition| (partition.0, key::partition_range(partition))).collect())
+    }
+
+    /// The objects and versions of one bucket whose keys begin with `prefix`.
+    pub fn of_bucket(id: BucketId, bucket: &BucketRow, prefix: &[u8]) -> Self {
+        let mut ranges = Vec::new();
+        for shard in bucket.all_shards() {
+            let position = Position::of_shard(id, shard);
+            let of_shard = key::object_ranges(id, shard, prefix);
+            ranges.extend(of_shard.map(|range| (position, range)));
+        }
+        ranges.sort();
+        Self(ranges)
+    }
+}
+
+/// Checks the rows of `area` from the key `from` on, for about `CALL_TIME`.
+pub async fn list_lost(
+    cx: &Cx,
+    area: SearchArea,
+    mut from: Vec<u8>,
+) -> Result<LostPage, PeerError> {
     let began = cx.now().mono;
     let mut found = LostPage::default();
     let by_quorum = cx.for_deletion();
     let by_nearest = cx.for_stale_reads();
-    for partition in cx.view().ring.partitions() {
-        let (start, until) = key::partition_range(partition);
+    for (position, (start, until)) in area.0 {
         from = from.max(start);
         while until.as_ref().is_none_or(|until| from < *until) {
             let read_page = |cx| {
                 let range = (from.clone(), until.clone());
-                Pager::quorum(cx, partition.0, Table::Object, range).first_page()
+                Pager::quorum(cx, position, Table::Object, range).first_page()
             };
             let (page, best) = match read_page(&by_quorum).await {
                 Ok(page) => (Ok(page), &by_quorum),

@@ -9,7 +9,7 @@ use super::{
     *,
 };
 use crate::block::{
-    lost::{self, Loss, LostPage},
+    lost::{self, Loss, LostPage, SearchArea},
     purge,
 };
 
@@ -17,7 +17,9 @@ use crate::block::{
 fn list_lost(cluster: &mut Cluster, at: usize) -> (Vec<(String, Loss)>, LostPage) {
     let mut all = LostPage { next: Some(Vec::new()), ..LostPage::default() };
     while let Some(from) = all.next.take() {
-        let page = cluster.run_flow(at, |cx| async move { lost::list_lost(&cx, from).await });
+        let page = cluster.run_flow(at, |cx| async move {
+            lost::list_lost(&cx, SearchArea::of_cluster(&cx), from).await
+        });
         let page = page.expect("a page");
         all.objects.extend(page.objects);
         all.checked += page.checked;

@@ -105,6 +105,13 @@ pub fn object(bucket: BucketId, shard: u16, key: &[u8]) -> Vec<u8> {
     concat_parts(&[&shard_prefix(bucket, shard), key])
 }
 
+/// The rows of a shard in `Object` whose S3 keys begin with `prefix`: the current rows, and those
+/// of the [versions](version).
+pub fn object_ranges(bucket: BucketId, shard: u16, prefix: &[u8]) -> [RowRange; 2] {
+    let versions = object(bucket, shard | Position::VERSIONS_FLAG, &escape_prefix(prefix));
+    [object(bucket, shard, prefix), versions].map(prefix_range)
+}
+
 pub fn parse_object_key(row_key: &[u8]) -> &[u8] {
     &row_key[SHARD_PREFIX_LEN..]
 }
