@@ -182,12 +182,15 @@ impl Client {
         self.send_for_pages(C::CALL, page).map(Json::new)
     }
 
-    /// All of `ListBucketsInfo`, in the largest pages: each page makes the node scan its buckets
-    /// and keys.
+    /// All of `ListBucketsInfo`.
     pub fn get_bucket_infos(&self) -> Result<Json<Vec<GetBucketInfoResponse>>, Failure> {
-        let limit = LIST_PAGE_SIZE.to_string();
-        let query = [("limit", limit.as_str())];
-        self.collect_pages(Call::ListBucketsInfo, &query, LIST_PAGE_SIZE).map(Json::new)
+        self.send_for_large_pages(Call::ListBucketsInfo).map(Json::new)
+    }
+
+    /// All of `ListBucketsInfo` or `ListKeysInfo`, in the largest pages: each page makes the node
+    /// scan its buckets and keys.
+    pub fn send_for_large_pages(&self, call: Call) -> Result<Value, Failure> {
+        self.collect_pages(call, &[("limit", &LIST_PAGE_SIZE.to_string())], LIST_PAGE_SIZE)
     }
 
     /// A call with a body. `Into` admits a `T` where the body is an `Option<T>`.

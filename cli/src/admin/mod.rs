@@ -48,7 +48,7 @@ mod wait;
 pub mod worker;
 
 pub use answer::Json;
-use answer::follow_pages;
+pub use answer::follow_pages;
 pub use client::{Client, LIST_PAGE_SIZE};
 pub use find::{NamedItem, fetch_status, list_buckets, list_keys, list_nodes, list_tokens};
 pub use locate::AdminOptions;

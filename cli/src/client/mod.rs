@@ -1,7 +1,8 @@
 //! The client side of HTTP, TLS and S3, below all commands.
 //!
 //! An [`HttpClient`] sends requests to an [`Endpoint`]. An [`S3Bucket`] signs those of S3.
-//! The Admin API calls below `/v2/` use [`send_admin_call`] instead.
+//! The Admin API calls below `/v2/` use [`send_admin_call`] instead, except for the pages of
+//! records that a transfer reads on an [`S3Connection`].
 
 mod admin_call;
 mod endpoint;

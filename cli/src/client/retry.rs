@@ -6,6 +6,7 @@ use std::{
 };
 
 use mews_base::backoff::Backoff;
+use mews_http::RequestHead;
 use smol::Timer;
 
 use super::{HttpClient, HttpResponse, S3Bucket, S3Request, S3Store, with_timeout};
@@ -57,15 +58,35 @@ impl S3Connection {
         bucket: &S3Bucket,
         request: &S3Request<'_>,
     ) -> Result<HttpResponse, String> {
+        self.send_with_retries(&bucket.store, || bucket.build_head(request), request.body).await
+    }
+
+    /// Like [`Self::send`], for a call of the Admin API that changes nothing. `store` must have the
+    /// admin token, and `target` is the encoded path and query.
+    pub async fn send_admin_read(
+        &mut self,
+        store: &S3Store,
+        target: &str,
+    ) -> Result<HttpResponse, String> {
+        self.send_with_retries(store, || store.build_admin_head(target), b"").await
+    }
+
+    /// Each attempt builds its own head, because a signature expires.
+    async fn send_with_retries(
+        &mut self,
+        store: &S3Store,
+        build_head: impl Fn() -> Result<RequestHead, String>,
+        body: &[u8],
+    ) -> Result<HttpResponse, String> {
         let mut attempts = 0;
         loop {
-            let head = bucket.build_head(request)?;
+            let head = build_head()?;
             attempts += 1;
             let is_last = attempts == ATTEMPTS_MAX;
-            match with_io_timeout(self.0.request(&head, request.body, true)).await {
+            match with_io_timeout(self.0.request(&head, body, true)).await {
                 Ok(response) if is_last || !response.is_transient() => return Ok(response),
                 Err(error) if is_last || error.kind() == io::ErrorKind::FileTooLarge => {
-                    return Err(format!("{}: {error}", bucket.store.url));
+                    return Err(format!("{}: {error}", store.url));
                 }
                 // The server has closed an idle connection.
                 Err(_) if attempts == 1 => {}

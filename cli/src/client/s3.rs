@@ -75,10 +75,22 @@ impl S3Store {
         Self { admin_token: Some(token.to_owned()), ..self }
     }
 
+    /// The head of a GET with the admin token. `target` is an encoded path and query.
+    pub(super) fn build_admin_head(&self, target: &str) -> Result<RequestHead, String> {
+        let token = self.admin_token.as_deref().ok_or("the request needs an admin token")?;
+        let mut head = self.server.build_head("GET", target.to_owned(), Some(0));
+        head.headers.push(build_bearer_header(token));
+        Ok(head)
+    }
+
     /// A bucket of the store. With an empty name, requests go to the store itself.
     pub fn bucket(&self, name: &str) -> S3Bucket {
         S3Bucket { store: self.clone(), name: name.to_owned() }
     }
+}
+
+fn build_bearer_header(token: &str) -> (String, Bytes) {
+    ("authorization".to_owned(), format!("Bearer {token}").into())
 }
 
 /// A bucket, by the name that it has for the store's key.
@@ -113,7 +125,7 @@ impl S3Bucket {
             None => self.sign(request)?.0,
             Some(token) => {
                 let mut head = self.build_bare_head(request);
-                head.headers.push(("authorization".to_owned(), format!("Bearer {token}").into()));
+                head.headers.push(build_bearer_header(token));
                 head
             }
         };

@@ -19,7 +19,7 @@ use crate::{
     admin::{Client, Output},
     client::{DEFAULT_REGION, S3Store},
     failure::Failure,
-    transfer::{self, Session, read::admin::fetch_inventory},
+    transfer::{self, Session, model::inventory::Purpose, read::cluster::fetch_inventory},
 };
 
 /// `mews import`.
@@ -38,8 +38,8 @@ pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
         Source::Minio(args) => minio::read_source(args, &options)?,
         Source::S3(args) => s3::read_source(args, &options)?,
     };
-    let target = fetch_inventory(&client, &cluster)?;
-    let mut session = Session::new(&client, cluster, source, target, options);
+    let target = fetch_inventory(&client, Purpose::Import)?;
+    let mut session = Session::new(&client, cluster, source, target, options)?;
     let output = transfer::compare_stores(&mut session)
         .and_then(|findings| transfer::carry_out(&mut session, findings));
     // The temporary access key of the import must be deleted even if the import has failed.

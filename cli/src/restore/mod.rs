@@ -35,7 +35,7 @@ use crate::{
     transfer::{
         self, Session,
         model::{inventory::Purpose, options::TransferOptions},
-        read::admin::fetch_inventory,
+        read::cluster::fetch_inventory,
     },
 };
 
@@ -94,7 +94,7 @@ fn plan_restore<'a>(
     only_missing: bool,
 ) -> Result<Session<'a>, Failure> {
     let cluster = client.open_store()?;
-    let mut target = fetch_inventory(client, &cluster)?;
+    let target = fetch_inventory(client, Purpose::Restore)?;
     let mut options = TransferOptions { only_missing, ..args.to_options() };
     let mut contents = if Folder::is_backup(&args.dir).map_err(Failure::failed)? {
         backup::read_backup(client, args, &options.exclude, &target)?
@@ -108,6 +108,6 @@ fn plan_restore<'a>(
     if !args.lost && contents.kind != FolderKind::Plain {
         contents.inventory.scope = Some(args.to_scope(only_missing));
     }
-    let source = placement::place_buckets(contents, &mut target, &cluster, args);
-    Ok(Session::new(client, cluster, source, target, options))
+    let source = placement::place_buckets(contents, &target, args);
+    Session::new(client, cluster, source, target, options)
 }

@@ -9,17 +9,13 @@ use mews_daemon::quickstart::DEFAULT_BUCKET;
 use mews_domain::bucket::mark;
 
 use super::{args::RestoreArgs, objects_only};
-use crate::{
-    client::S3Store,
-    transfer::{
-        model::{
-            grant::Grant,
-            inventory::{Inventory, InventoryBucket, Purpose, Treatment},
-            options::AccessConsent,
-        },
-        plan::changes::find_target_bucket,
-        read::settings::read_from_cluster,
+use crate::transfer::{
+    model::{
+        grant::Grant,
+        inventory::{Inventory, InventoryBucket, Treatment},
+        options::AccessConsent,
     },
+    plan::changes::find_target_bucket,
 };
 
 /// The contents of the folder that the user restores: a backup, or an ordinary folder.
@@ -111,24 +107,16 @@ fn classify_request(args: &RestoreArgs) -> Request {
 }
 
 /// Gives each bucket of the folder its treatment, and returns the inventory of those that are
-/// restored. It also adds the settings of the receiving buckets to `target`, the inventory of the
-/// cluster.
+/// restored. `target` is the inventory of the cluster.
 pub fn place_buckets(
     contents: FolderContents,
-    target: &mut Inventory,
-    cluster: &S3Store,
+    target: &Inventory,
     args: &RestoreArgs,
 ) -> Inventory {
     let FolderContents { kind, mut inventory, .. } = contents;
     let request = classify_request(args);
     for mut bucket in std::mem::take(&mut inventory.buckets) {
-        let state = match examine_target(&bucket, target, cluster) {
-            Ok(state) => state,
-            Err(reason) => {
-                inventory.notes.report_omission(format!("bucket {}: {reason}", bucket.name()));
-                continue;
-            }
-        };
+        let state = examine_target(&bucket, target);
         let Some(treatment) = choose_treatment(kind, request, state) else { continue };
         bucket.treatment = treatment;
         // The bucket's hints are about its permissions and aliases. `ObjectsOnly` changes neither,
@@ -152,24 +140,17 @@ pub fn place_buckets(
     inventory
 }
 
-/// Finds the cluster's bucket that would receive `bucket`, reads its settings into `target`, and
-/// tells its state. A restore gives its new buckets temporary aliases, its *marks*. A bucket that
-/// still has a mark is the work of an interrupted restore.
-fn examine_target(
-    bucket: &InventoryBucket,
-    target: &mut Inventory,
-    cluster: &S3Store,
-) -> Result<TargetState, String> {
-    let Some(position) = find_target_bucket(bucket, target) else {
-        return Ok(TargetState::Missing);
-    };
+/// Finds the cluster's bucket that would receive `bucket`, and tells its state. A restore gives its
+/// new buckets temporary aliases, its *marks*. A bucket that still has a mark is the work of an
+/// interrupted restore.
+fn examine_target(bucket: &InventoryBucket, target: &Inventory) -> TargetState {
+    let Some(position) = find_target_bucket(bucket, target) else { return TargetState::Missing };
     let is_store_empty = !target.buckets.iter().any(InventoryBucket::may_have_objects);
-    let existing = &mut target.buckets[position];
-    existing.settings = read_from_cluster(&cluster.bucket(&existing.id), Purpose::Restore)?;
+    let existing = &target.buckets[position];
     // An empty store is not always a new one. If the bucket has the same ID as in the backup, this
     // is the old store, and somebody has deleted its objects.
     let is_new_store = is_store_empty && existing.id != bucket.id;
-    Ok(if existing.aliases.contains(&mark::build_access_mark(&bucket.name())) {
+    if existing.aliases.contains(&mark::build_access_mark(&bucket.name())) {
         TargetState::AwaitsAccess
     } else if existing.aliases.contains(&mark::build_creation_mark(&bucket.name())) {
         TargetState::AwaitsObjects
@@ -179,7 +160,7 @@ fn examine_target(
         TargetState::Closed
     } else {
         TargetState::InUse
-    })
+    }
 }
 
 /// Whether this is the bucket `default`, without any setting that the first start of a store does

@@ -28,7 +28,6 @@ use super::{
     },
     model::{inventory::Treatment, version::KeyVersions},
     plan::{marks, settings::SettingsPlan},
-    read::settings::read_from_cluster,
     report::Summary,
     session::Session,
     survey::BucketSurvey,
@@ -174,7 +173,7 @@ fn add_copy_marks(
 }
 
 /// Step 2, first half: writes the settings of the bucket with this ID. The settings are planned
-/// anew, because the preview may not have been allowed to read those of the cluster. Fails if the
+/// anew, because those of the cluster may have changed during the confirmation. Fails if the
 /// bucket must not get objects.
 fn configure_bucket(
     session: &mut Session<'_>,
@@ -183,7 +182,7 @@ fn configure_bucket(
     survey: BucketSurvey,
 ) -> Result<ReadyBucket, String> {
     let target = session.open_target(position, &id).map_err(|failure| failure.to_string())?;
-    let existing = read_from_cluster(&target, session.source.purpose)?;
+    let existing = session.read_settings(&id)?;
     let mut settings = session.plan_settings(position, &existing);
     write_settings(&mut settings, &target)?;
     // The preview's list of differing keys holds only if the bucket behaves as the preview has
@@ -253,7 +252,9 @@ fn copy_objects(
         return BucketDiff::default();
     }
     let target = Some(bucket.target.clone());
-    let Some(pair) = session.pair_buckets(bucket.position, target, bucket.settings.features) else {
+    let Some(pair) =
+        session.pair_buckets(bucket.position, Some(&bucket.id), target, bucket.settings.features)
+    else {
         return BucketDiff::default();
     };
     let walk = BucketWalk {

@@ -1,8 +1,8 @@
 //! Finds the objects whose data the cluster has lost, and lets a restore heal them.
 //!
 //! A *lost* object is still listed with the right size and ETag, so the usual comparison takes it
-//! for equal. Only the cluster can tell that its data is gone, by checking the files of all its
-//! objects.
+//! for equal. Only the cluster can tell that its data is gone, by checking the files of the
+//! selected objects.
 //!
 //! Healing has two steps. *Refill* uploads the data again, which heals most versions in place. Then
 //! the cluster is asked once more, and *Rewrite* replaces the versions that are still lost.
@@ -23,13 +23,13 @@ use super::{
         walk::BucketWalk,
     },
     model::{
-        inventory::Purpose,
+        inventory::{InventoryBucket, Purpose},
         notes::Notes,
         source::ObjectSource,
         version::{KeyVersions, ListedVersion},
     },
     plan::settings::find_features,
-    read::{folder::list_contents, settings::read_from_cluster},
+    read::folder::list_contents,
     report::Summary,
     session::Session,
     survey::BucketSurvey,
@@ -56,7 +56,7 @@ pub struct LostObjects {
     /// The number of these versions whose content is in the backup or ordinary folder that is
     /// restored.
     found: u64,
-    /// The lost objects in buckets that the restore does not cover.
+    /// The lost objects in buckets that the restore does not cover, if it has searched those.
     elsewhere: KeySample,
     /// Why the cluster may have missed some lost objects, for example because a node is down.
     doubts: BTreeSet<String>,
@@ -152,6 +152,46 @@ pub fn survey_losses(
 
 /// Asks the cluster for its lost versions, and keeps those that the restore has selected.
 fn list_lost(session: &Session<'_>) -> Result<LostObjects, Failure> {
+    match run_searches(session, plan_searches(session)) {
+        // A daemon of the previous release can only search the whole cluster.
+        Err(failure) if failure.is_refusal(api::Refusal::UnknownField) => {
+            run_searches(session, vec![api::LostListRequest::default()])
+        }
+        result => result,
+    }
+}
+
+/// The first request of each search for lost versions: one for each selected bucket, or a single
+/// one for the whole cluster.
+fn plan_searches(session: &Session<'_>) -> Vec<api::LostListRequest> {
+    let mut prefixes = BTreeMap::new();
+    for (position, bucket) in session.source.buckets.iter().enumerate() {
+        if let Some(existing) = session.find_target_bucket(position) {
+            let prefix = bucket.object_source.as_ref().map_or("", ObjectSource::prefix);
+            prefixes.insert(existing.id.as_str(), prefix);
+        }
+    }
+    let mut others = session.target.buckets.iter().filter(|it| !prefixes.contains_key(&*it.id));
+    // The search of the whole cluster reads many small buckets with far fewer round trips.
+    let selects_all = prefixes.len() > 1 && !others.any(InventoryBucket::may_have_objects);
+    // Such a restore fails if any other bucket has lost objects.
+    let must_heal_all = session.source.purpose == Purpose::HealLost { is_selection: false };
+    if (selects_all || must_heal_all) && prefixes.values().all(|prefix| prefix.is_empty()) {
+        return vec![api::LostListRequest::default()];
+    }
+    let to_request = |(id, prefix): (&str, &str)| api::LostListRequest {
+        bucket_id: Some(id.to_owned()),
+        prefix: Some(prefix.to_owned()),
+        after: None,
+    };
+    prefixes.into_iter().map(to_request).collect()
+}
+
+/// Follows each search to its last page, or until [`LOST_MAX`] selected versions are found.
+fn run_searches(
+    session: &Session<'_>,
+    mut searches: Vec<api::LostListRequest>,
+) -> Result<LostObjects, Failure> {
     // The cluster calls a bucket by one of its aliases, or by its ID.
     let mut positions = BTreeMap::new();
     for position in 0..session.source.buckets.len() {
@@ -167,8 +207,8 @@ fn list_lost(session: &Session<'_>) -> Result<LostObjects, Failure> {
     let status = StatusLine::new();
     let mut lost = LostObjects::default();
     let mut count = 0;
-    let mut request = api::LostListRequest::default();
-    loop {
+    let total = searches.len();
+    while let Some(request) = searches.pop() {
         let page = client.post(call::ListLostObjects, &request)?.parse()?;
         for api::LostObject { bucket, key, version_id, .. } in page.objects {
             match positions.get(&bucket) {
@@ -186,14 +226,15 @@ fn list_lost(session: &Session<'_>) -> Result<LostObjects, Failure> {
             }
         }
         lost.doubts.extend(page.doubts);
-        request.after = page.next;
-        if request.after.is_none() {
-            break;
-        } else if count >= LOST_MAX {
-            lost.is_cut_off = true;
+        let thousandths = (total - searches.len() - 1) * 1000 + usize::from(page.thousandths);
+        if page.next.is_some() {
+            searches.push(api::LostListRequest { after: page.next, ..request });
+        }
+        if count >= LOST_MAX {
+            lost.is_cut_off = !searches.is_empty();
             break;
         }
-        status.update(|| format!("looking for lost objects: {} %", page.thousandths / 10));
+        status.update(|| format!("looking for lost objects: {} %", thousandths / total / 10));
     }
     terminal::clear_status_line();
     Ok(lost)
@@ -226,8 +267,13 @@ fn try_walk_lost(
 ) -> Result<Tally, String> {
     let existing = session.find_target_bucket(position).ok_or("the cluster lacks the bucket")?;
     let target = session.cluster.bucket(&existing.id);
-    let features = find_features(&read_from_cluster(&target, session.source.purpose)?);
-    let pair = &session.pair_buckets(position, Some(target), features).ok_or("it has no folder")?;
+    // Only a rewrite depends on the settings, which the restore may have changed by then.
+    let features = match step {
+        HealStep::Find | HealStep::Refill => find_features(&existing.settings),
+        HealStep::Rewrite => find_features(&session.read_settings(&existing.id)?),
+    };
+    let pair = session.pair_buckets(position, Some(&existing.id), Some(target), features);
+    let pair = &pair.ok_or("it has no folder")?;
     let ObjectSource::Files(files) = &pair.source else {
         return Err("it has no folder".into());
     };

@@ -3,7 +3,9 @@
 //! An *inventory* lists the access keys and buckets of a store. The *target* is the cluster. All
 //! steps refer to a bucket by its `position` in the inventory of the source.
 
-use mews_admin_api::call;
+use std::{cell::RefCell, collections::BTreeMap};
+
+use mews_admin_api::{api::BucketRecord, call};
 
 use super::{
     copy::pair::BucketPair,
@@ -19,6 +21,10 @@ use super::{
         changes::plan_changes,
         settings::{SettingsPlan, TargetFeatures, plan_settings},
     },
+    read::{
+        cluster::{fetch_bucket_records, fetch_secrets},
+        settings::convert_cluster_settings,
+    },
     temporary_key::TemporaryKey,
 };
 use crate::{
@@ -32,6 +38,10 @@ pub struct Session<'a> {
     pub(super) client: &'a Client,
     /// The S3 API of the cluster.
     pub(super) cluster: S3Store,
+    /// The Admin API again, for the records of objects.
+    admin: S3Store,
+    /// The records of buckets that [`Self::read_settings`] has fetched, but not used yet.
+    unused_records: RefCell<BTreeMap<String, BucketRecord>>,
     pub(super) source: Inventory,
     pub(super) target: Inventory,
     pub(super) options: TransferOptions,
@@ -52,10 +62,11 @@ impl<'a> Session<'a> {
         client: &'a Client,
         cluster: S3Store,
         mut source: Inventory,
-        target: Inventory,
+        mut target: Inventory,
         options: TransferOptions,
-    ) -> Self {
+    ) -> Result<Self, Failure> {
         select_buckets(&mut source, &target, &options);
+        fetch_secrets(client, &source, &mut target)?;
         let can_encrypt = has_encryption_key(client);
         for bucket in &mut source.buckets {
             note_obstacles(bucket, can_encrypt);
@@ -67,7 +78,19 @@ impl<'a> Session<'a> {
         if source.purpose.is_restore() {
             reviews = review_plan(&mut plan, &source, &target);
         }
-        Self { client, cluster, source, target, options, plan, reviews, can_encrypt, key: None }
+        Ok(Self {
+            client,
+            cluster,
+            admin: client.open_store()?,
+            unused_records: RefCell::default(),
+            source,
+            target,
+            options,
+            plan,
+            reviews,
+            can_encrypt,
+            key: None,
+        })
     }
 
     /// Deletes the temporary access key, if an import has created one.
@@ -123,6 +146,19 @@ impl<'a> Session<'a> {
         Ok(self.cluster.with_key(&key.id, &key.secret).bucket(&name))
     }
 
+    /// The settings of the cluster's bucket with this ID, which may have changed since the preview.
+    /// One request fetches those of all buckets. Each answer is used only once, because the
+    /// transfer then changes the settings.
+    pub(super) fn read_settings(&self, id: &str) -> Result<Vec<Setting>, String> {
+        let mut records = self.unused_records.borrow_mut();
+        if !records.contains_key(id) {
+            *records = fetch_bucket_records(self.client)
+                .map_err(|failure| format!("cannot read its settings in the cluster: {failure}"))?;
+        }
+        let record = records.remove(id).ok_or("it was deleted in the cluster meanwhile")?;
+        Ok(convert_cluster_settings(&record, self.source.purpose))
+    }
+
     /// Plans the settings of a bucket, whose counterpart in the cluster has the `existing` ones.
     pub(super) fn plan_settings(&self, position: usize, existing: &[Setting]) -> SettingsPlan {
         let has_objects =
@@ -130,11 +166,12 @@ impl<'a> Session<'a> {
         plan_settings(&self.source.buckets[position], existing, has_objects, &self.plan)
     }
 
-    /// Describes the copy of a bucket's objects into `target`. `None` if nobody may read those
-    /// objects.
+    /// Describes the copy of a bucket's objects into the cluster's bucket with the ID `id`, to
+    /// which `target` gives access. `None` if nobody may read those objects.
     pub(super) fn pair_buckets(
         &self,
         position: usize,
+        id: Option<&str>,
         target: Option<S3Bucket>,
         target_features: TargetFeatures,
     ) -> Option<BucketPair> {
@@ -151,6 +188,7 @@ impl<'a> Session<'a> {
             source: bucket.object_source.clone()?,
             cluster: self.cluster.clone(),
             target,
+            records: id.map(|id| self.admin.bucket(id)),
             lists_versions: bucket.find_setting(VERSIONING).is_some(),
             source_features,
             target_features,

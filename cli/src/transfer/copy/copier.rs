@@ -10,12 +10,13 @@ use super::{pair::BucketPair, progress::Progress};
 use crate::{
     client::{ATTEMPTS_MAX, HttpResponse, S3Bucket, S3Connection, S3Request, back_off},
     transfer::{
-        model::version::VersionInfo,
+        model::version::{ListedVersion, VersionInfo},
         plan::attributes::AttributeUpdate,
         read::{
             error::CopyError,
             inspect::{format_origin, select_version},
             reader::SourceReader,
+            records::look_up_records,
         },
     },
 };
@@ -72,6 +73,8 @@ pub struct Copier<'a> {
     /// A second connection to the cluster, which reads copies to compare them. It is opened on
     /// demand.
     pub copy_reader: Option<SourceReader<'a>>,
+    /// The connection to the cluster's Admin API, which is opened on demand.
+    records: Option<S3Connection>,
     pub progress: &'a Progress,
     /// How many bytes of the present object are counted in `progress`.
     pub counted_bytes: u64,
@@ -83,11 +86,31 @@ impl<'a> Copier<'a> {
     pub fn new(pair: &'a BucketPair, progress: &'a Progress, ignores_etags: bool) -> Self {
         let source = SourceReader::new(&pair.source);
         let target = S3Connection::new(&pair.cluster);
-        Self { pair, source, target, copy_reader: None, progress, counted_bytes: 0, ignores_etags }
+        Self {
+            pair,
+            source,
+            target,
+            copy_reader: None,
+            records: None,
+            progress,
+            counted_bytes: 0,
+            ignores_etags,
+        }
     }
 
-    /// The bucket of the cluster. Only a preview may lack that bucket, and such a preview never
-    /// calls this function.
+    /// The versions that the cluster has for a key right now, the oldest first.
+    pub async fn look_up_target(
+        &mut self,
+        key: &str,
+        lists_versions: bool,
+    ) -> Result<Vec<ListedVersion>, String> {
+        let Some(bucket) = &self.pair.records else { return Ok(Vec::new()) };
+        let connection = self.records.get_or_insert_with(|| S3Connection::new(&bucket.store));
+        look_up_records(connection, bucket, key, lists_versions).await
+    }
+
+    /// The bucket of the cluster. Only a preview may lack access to that bucket, and such a
+    /// preview never calls this function.
     pub fn require_target(&self) -> Result<&'a S3Bucket, CopyError> {
         let missing = || CopyError::Permanent("the cluster lacks its bucket".to_owned());
         self.pair.target.as_ref().ok_or_else(missing)

@@ -86,7 +86,7 @@ fn build_headers(
     match &version.listed.file {
         // A restored object gets exactly the fields that it had, so it does not get the header that
         // marks the copies of an import.
-        Some(file) if file.is_from_backup => stored = list_stored_headers(file),
+        Some(file) if file.is_from_backup => stored = list_stored_headers(&file.entry.object),
         Some(_) | None => {
             texts.extend(version.headers.clone());
             texts.push((IMPORT_HEADER.to_owned(), format_origin(key, &version.listed.etag)));

@@ -7,27 +7,8 @@
 use super::{pair::SyncMode, worker::KeyWorker};
 use crate::{
     terminal,
-    transfer::{
-        model::version::{KeyVersions, VersionInfo},
-        plan::versions::VersionMatch,
-        read::listing::look_up_key,
-    },
+    transfer::{model::version::VersionInfo, plan::versions::VersionMatch},
 };
-
-/// Reads the cluster's versions of a key that seems to be missing. The listing hides a delete
-/// marker if the backup's bucket had no versioning, and the preview has not seen a marker that was
-/// written during the confirmation.
-pub async fn look_for_delete_marker(
-    worker: &mut KeyWorker<'_>,
-    listed: &mut KeyVersions,
-) -> Result<(), String> {
-    if let Some(target) = &worker.pair.target
-        && listed.target.is_empty()
-    {
-        listed.target = look_up_key(&mut worker.copier.target, target, &listed.key, true).await?;
-    }
-    Ok(())
-}
 
 /// Returns whether the versions that the cluster lacks may be appended. If not, the tally gets the
 /// reason.

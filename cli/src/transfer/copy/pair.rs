@@ -18,8 +18,11 @@ pub struct BucketPair {
     pub source: ObjectSource,
     /// The S3 API of the cluster.
     pub cluster: S3Store,
-    /// The cluster's bucket. It may be `None` in a preview, if that bucket is new or empty.
+    /// The cluster's bucket, for reading and writing contents. It is `None` in a preview if the
+    /// bucket is new, and in that of an import, which has no access key yet.
     pub target: Option<S3Bucket>,
+    /// The same bucket at the Admin API, which lists its records. `None` if the bucket is new.
+    pub records: Option<S3Bucket>,
     /// Whether all versions are listed, and not only the current objects.
     pub lists_versions: bool,
     pub source_features: ObjectFeatures,

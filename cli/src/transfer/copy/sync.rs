@@ -9,6 +9,8 @@
 
 use std::collections::BTreeMap;
 
+use mews_admin_api::api::ObjectRecord;
+
 use super::{
     content::{check_backup_file, compare_plain_file, has_equal_content},
     object::copy_version,
@@ -25,11 +27,7 @@ use crate::transfer::{
         attributes::{AttributePlan, plan_updates, widens_acl},
         versions::{Conflict, VersionMatch, find_conflict, match_versions},
     },
-    read::{
-        error::CopyError,
-        inspect::{Inspection, Inspector},
-        listing::look_up_key,
-    },
+    read::{error::CopyError, file::describe_record, inspect::Inspection},
 };
 
 /// A copy must be this much younger than its original to count as later. The clocks of two stores
@@ -53,8 +51,10 @@ pub async fn sync_key(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Resul
         return Ok(());
     }
     let mut listed = listed.clone();
-    if worker.options.only_missing {
-        only_missing::look_for_delete_marker(worker, &mut listed).await?;
+    // The listing hides a delete marker if the backup's bucket had no versioning, and the preview
+    // has not seen a marker that was written during the confirmation.
+    if worker.options.only_missing && listed.target.is_empty() {
+        listed.target = look_up_target(worker, &listed.key).await?;
     }
     for _ in 0..SOURCE_CHANGES_MAX {
         match try_sync(worker, &listed).await {
@@ -62,16 +62,12 @@ pub async fn sync_key(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Resul
             result => return result,
         }
         listed.source = look_up_source(worker, &listed.key).await?;
-        if let Some(target) = &pair.target {
-            let connection = &mut worker.copier.target;
-            listed.target =
-                look_up_key(connection, target, &listed.key, pair.lists_versions).await?;
-        }
+        listed.target = look_up_target(worker, &listed.key).await?;
     }
     Err(CopyError::SourceChanged)
 }
 
-/// Whether the listings alone prove that a key is up to date, which saves two requests. Such a
+/// Whether the listings alone prove that a key is up to date, which saves a request. Such a
 /// proof needs a source without tags, locks and ACLs. Only in such a source, each change of an
 /// object gives it a new ETag or time.
 fn is_equal_in_listings(worker: &KeyWorker<'_>, listed: &KeyVersions) -> bool {
@@ -90,13 +86,35 @@ async fn look_up_source(
     worker.copier.source.look_up_key(key, worker.pair.lists_versions).await
 }
 
+/// The versions that the cluster has for a key right now. A restore of only the missing keys also
+/// gets those behind a delete marker.
+async fn look_up_target(
+    worker: &mut KeyWorker<'_>,
+    key: &str,
+) -> Result<Vec<ListedVersion>, String> {
+    let lists_versions = worker.pair.lists_versions;
+    if !worker.options.only_missing || lists_versions {
+        return worker.copier.look_up_target(key, lists_versions).await;
+    }
+    let mut versions = worker.copier.look_up_target(key, true).await?;
+    Ok(match versions.pop_if(|current| !current.is_marker) {
+        Some(current) => vec![current],
+        None => versions,
+    })
+}
+
 /// One attempt at the three steps of this module.
 async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Result<(), CopyError> {
     let key = &listed.key;
     let Some(mut source) = inspect_source(worker, listed).await? else { return Ok(()) };
-    let target = inspect_target(worker, listed).await?;
-    if let (Some(file), Some(current)) = (source.last_mut(), target.last()) {
-        compare_plain_file(&mut worker.copier, key, file, &current.listed).await?;
+    let mut target = inspect_target(worker, key, &mut source, &listed.target).await?;
+    // The listing may be hours old, and a change of attributes has no condition. Without a second
+    // look, an object that a client has written since could get the public ACL of its predecessor.
+    if worker.mode == SyncMode::Copy && may_change_versions(&source, &target) {
+        let present = look_up_target(worker, key).await?;
+        if present != listed.target {
+            target = inspect_target(worker, key, &mut source, &present).await?;
+        }
     }
 
     let mut found = match_versions(&source, &target);
@@ -125,6 +143,15 @@ async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Result<()
         append_versions(worker, key, missing, &target).await?;
     }
     Ok(())
+}
+
+/// Whether the cluster has versions of a key, and these lack a version or an attribute.
+fn may_change_versions(source: &[VersionInfo], target: &[VersionInfo]) -> bool {
+    let found = match_versions(source, target);
+    let differs = |(original, copy): &(usize, usize)| {
+        source[*original].attributes != target[*copy].attributes
+    };
+    !target.is_empty() && (found.first_missing < source.len() || found.matched.iter().any(differs))
 }
 
 /// Makes each version of the source private, unless its copy in the target has the same ACL
@@ -360,30 +387,32 @@ fn remove_unsupported_lock(mut version: VersionInfo, has_object_lock: bool) -> V
     version
 }
 
-/// Reads the cluster's versions of a key. Their ACLs are only read if there are ACLs to compare
-/// with.
+/// Describes the `listed` versions of the cluster. If `source` is the file of an ordinary folder,
+/// it also finds out whether the current version has the content of that file.
 async fn inspect_target(
     worker: &mut KeyWorker<'_>,
-    listed: &KeyVersions,
+    key: &str,
+    source: &mut [VersionInfo],
+    listed: &[ListedVersion],
 ) -> Result<Vec<VersionInfo>, CopyError> {
-    let pair = worker.pair;
-    let mut versions = Vec::new();
-    let Some(bucket) = &pair.target else { return Ok(versions) };
-    let has_acls = pair.source_features.has_acls && !listed.source.is_empty();
+    let has_acls = worker.pair.source_features.has_acls;
     let features = ObjectFeatures { has_acls, ..Default::default() };
-    let connection = &mut worker.copier.target;
-    let mut inspector = Inspector { connection, bucket, features, key: &listed.key };
-    for version in &listed.target {
-        match inspector.inspect_version(version).await? {
-            Inspection::Found(info) => versions.push(*info),
-            Inspection::Missing => {}
-            // An unreadable version, such as one with SSE-C, is known only by its listing.
-            Inspection::Unreadable(_) => {
-                versions.push(VersionInfo { listed: version.clone(), ..Default::default() });
-            }
+    let describe = |version: &ListedVersion| match version.record.as_deref() {
+        // Nobody can read this version without the client's key, so only its listing counts.
+        Some(record) if record.encryption.as_deref() == Some(ObjectRecord::SSE_C) => {
+            Ok(VersionInfo { listed: version.clone(), ..Default::default() })
         }
+        Some(record) => describe_record(record, version, features),
+        None => Err("its record in the cluster is damaged. See `mews status`, or delete the \
+                     object and repeat the command"
+            .to_owned()),
+    };
+    let target: Result<Vec<_>, _> = listed.iter().map(describe).collect();
+    if let (Some(file), Some(current)) = (source.last_mut(), listed.last()) {
+        file.equal_etag = None;
+        compare_plain_file(&mut worker.copier, key, file, current).await?;
     }
-    Ok(versions)
+    target.map_err(CopyError::Permanent)
 }
 
 /// The attributes that a restore gives to `copy`, which the cluster has already. The tally gets the

@@ -33,10 +33,10 @@ use crate::{
 /// differences do not fit is compared again.
 pub const CACHED_VERSIONS_MAX: usize = 100_000;
 
-/// For [`CACHED_VERSIONS_MAX`], a version from a backup or an ordinary folder counts this many
-/// times. It carries all its metadata, so it takes more memory than a version from a store's
-/// listing.
-const FILE_VERSION_WEIGHT: usize = 10;
+/// For [`CACHED_VERSIONS_MAX`], a version from a backup, an ordinary folder or the cluster counts
+/// this many times. It carries all its metadata, so it takes more memory than a version from the
+/// listing of another store.
+const RECORD_WEIGHT: usize = 10;
 
 /// How a walk has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -138,9 +138,9 @@ impl BucketWalk<'_> {
         sender: channel::Sender<KeyVersions>,
         state: &WalkState,
     ) -> Result<(), String> {
-        let BucketPair { pattern_names, source, target, lists_versions, .. } = self.pair;
+        let BucketPair { pattern_names, source, records, lists_versions, .. } = self.pair;
         let mut keys = keys.map(Vec::into_iter);
-        let mut comparison = Comparison::new(source, target.as_ref(), *lists_versions)?;
+        let mut comparison = Comparison::new(source, records.as_ref(), *lists_versions)?;
         loop {
             let next = match &mut keys {
                 Some(keys) => keys.next(),
@@ -211,8 +211,8 @@ impl BucketWalk<'_> {
     /// Remembers a differing key for the second walk. If memory runs out, the whole list is
     /// dropped.
     fn remember_key(&self, listed: KeyVersions, state: &WalkState) {
-        let weight = if self.pair.source.as_store().is_some() { 1 } else { FILE_VERSION_WEIGHT };
-        let size = weight * listed.source.len() + listed.target.len();
+        let weight = if self.pair.source.as_store().is_some() { 1 } else { RECORD_WEIGHT };
+        let size = weight * listed.source.len() + RECORD_WEIGHT * listed.target.len();
         let mut pending = state.pending.borrow_mut();
         match (&mut *pending, self.cache_space.get().checked_sub(size)) {
             (Some(keys), Some(space_left)) => {

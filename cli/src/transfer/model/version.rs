@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf, rc::Rc};
 
+use mews_admin_api::api::ObjectRecord;
 use mews_backup::Entry;
 use mews_base::time::Timestamp;
 use mews_http::limits::Limits;
@@ -63,6 +64,8 @@ pub struct ListedVersion {
     pub modified: Timestamp,
     /// The file of this version, if it comes from a backup or an ordinary folder.
     pub file: Option<Rc<SourceFile>>,
+    /// All other properties, if this version is in the cluster and its record is not damaged.
+    pub record: Option<Rc<ObjectRecord>>,
 }
 
 /// The versions of one object key at the source, and in the cluster (`target`). Both lists begin

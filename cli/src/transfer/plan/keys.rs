@@ -42,6 +42,10 @@ fn judge_key(key: &InventoryKey, existing: Option<&InventoryKey>) -> KeyVerdict 
     if key.is_withheld {
         return KeyVerdict::Withheld;
     }
+    // The cluster has accepted this key already. A restore may not even have read its secret.
+    if existing.is_some() {
+        return KeyVerdict::Transfer;
+    }
     match mews_domain::key::check_credentials(&key.id, &key.secret) {
         Ok(_) => KeyVerdict::Transfer,
         Err(rule) => KeyVerdict::Invalid(rule.to_string()),

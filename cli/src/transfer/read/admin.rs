@@ -1,7 +1,7 @@
-//! Reads the access keys and buckets of a store through its Admin API.
+//! Reads the access keys and buckets of an import's source through its Admin API.
 //!
-//! Garage and Mews have the same calls for these lists. So this module describes both a Garage that
-//! is imported, and the cluster that receives any import or restore.
+//! Garage and Mews describe them in the same way, so the cluster that receives a transfer is parsed
+//! here, too.
 
 use mews_admin_api::call::Call;
 use serde_json::Value;
@@ -21,16 +21,6 @@ use crate::{
         source::ObjectSource,
     },
 };
-
-/// Reads the cluster that receives a transfer; `store` is its S3 API. Fails if any key or bucket
-/// cannot be read, because the plan would then take that item for missing.
-pub fn fetch_inventory(client: &Client, store: &S3Store) -> Result<Inventory, Failure> {
-    let (answers, unreadable) = fetch_readable(client)?;
-    match unreadable.into_iter().next() {
-        Some(item) => Err(Failure::Failed(item.error)),
-        None => Ok(answers.to_inventory(store)),
-    }
-}
 
 /// A key or a bucket that the store lists, but for whose details it answers with an error.
 pub struct UnreadableItem {
@@ -93,21 +83,9 @@ impl AdminResponses {
         inventory
     }
 
-    /// Converts an answer to `GetBucketInfo`. Of the settings, that answer only has the website.
+    /// Converts an answer to `GetBucketInfo`, and finds an access key for the bucket's objects.
     fn parse_bucket(&self, info: &Value, store: &S3Store) -> InventoryBucket {
-        let mut bucket = InventoryBucket {
-            id: to_text(&info["id"]),
-            aliases: to_strings(&info["globalAliases"]),
-            grants: as_list(&info["keys"]).iter().map(parse_grant).collect(),
-            max_size: info["quotas"]["maxSize"].as_u64(),
-            max_objects: info["quotas"]["maxObjects"].as_u64(),
-            objects: info["objects"].as_u64(),
-            ..InventoryBucket::default()
-        };
-        if info["publicRead"]["enabled"] == true {
-            bucket.public_prefixes = Some(to_strings(&info["publicRead"]["prefixes"]));
-        }
-        bucket.replace_setting(WEBSITE, website_from_config(&info["websiteConfig"]));
+        let mut bucket = parse_bucket_info(info);
         // The objects are read with one of the store's own access keys. An owner is preferred,
         // because only an owner may read the settings, too.
         let mut readers: Vec<&Grant> =
@@ -149,6 +127,24 @@ impl AdminResponses {
     }
 }
 
+/// Converts an answer to `GetBucketInfo`. Of the settings, that answer only has the website.
+pub fn parse_bucket_info(info: &Value) -> InventoryBucket {
+    let mut bucket = InventoryBucket {
+        id: to_text(&info["id"]),
+        aliases: to_strings(&info["globalAliases"]),
+        grants: as_list(&info["keys"]).iter().map(parse_grant).collect(),
+        max_size: info["quotas"]["maxSize"].as_u64(),
+        max_objects: info["quotas"]["maxObjects"].as_u64(),
+        objects: info["objects"].as_u64(),
+        ..InventoryBucket::default()
+    };
+    if info["publicRead"]["enabled"] == true {
+        bucket.public_prefixes = Some(to_strings(&info["publicRead"]["prefixes"]));
+    }
+    bucket.replace_setting(WEBSITE, website_from_config(&info["websiteConfig"]));
+    bucket
+}
+
 /// Converts an item in the answer to `ListBuckets`, which has only the ID and the names of a
 /// bucket.
 pub fn parse_listed_bucket(listed: &Value) -> InventoryBucket {
@@ -165,13 +161,13 @@ pub fn parse_listed_bucket(listed: &Value) -> InventoryBucket {
     }
 }
 
-/// Converts an answer to `GetKeyInfo`.
-fn parse_key(key: &Value) -> InventoryKey {
+/// Converts an answer to `GetKeyInfo`. The secret stays empty if the answer lacks it.
+pub fn parse_key(key: &Value) -> InventoryKey {
     let has_expired = key["expired"] == true;
     InventoryKey {
         id: to_text(&key["accessKeyId"]),
         name: to_text(&key["name"]),
-        secret: to_text(&key["secretAccessKey"]),
+        secret: key["secretAccessKey"].as_str().unwrap_or_default().to_owned(),
         creates_buckets: key["permissions"]["createBucket"] == true,
         quotas: (key["quotas"]["maxSize"].as_u64(), key["quotas"]["maxObjects"].as_u64()),
         expiration: key["expiration"].as_str().map(str::to_owned),

@@ -8,35 +8,30 @@
 
 use super::{
     folder::{self, FileKeys},
-    listing::{ListedKey, Listing, look_up_key},
+    listing::{ListedKey, Listing},
+    records::{RecordListing, look_up_records},
 };
 use crate::{
     client::{S3Bucket, S3Connection},
     transfer::model::{source::ObjectSource, version::KeyVersions},
 };
 
-/// A listing of a store, with a connection of its own.
-struct StoreKeys {
-    listing: Listing,
-    connection: S3Connection,
-}
-
-impl StoreKeys {
-    async fn next_key(&mut self) -> Result<Option<ListedKey>, String> {
-        self.listing.next_key(&mut self.connection).await
-    }
-}
-
 enum SourceKeys<'a> {
-    Store(Box<StoreKeys>),
+    Store(Box<Listing>, Box<S3Connection>),
     Files(FileKeys<'a>),
+}
+
+/// The listing of the cluster's bucket, with a connection of its own.
+struct TargetKeys<'a> {
+    bucket: &'a S3Bucket,
+    listing: RecordListing<'a>,
+    connection: S3Connection,
 }
 
 pub struct Comparison<'a> {
     source: SourceKeys<'a>,
-    /// The bucket of the cluster, with its listing. `None` if the cluster has no objects to
-    /// compare.
-    target: Option<(&'a S3Bucket, StoreKeys)>,
+    /// `None` if the cluster lacks the bucket.
+    target: Option<TargetKeys<'a>>,
     lists_versions: bool,
     /// The key that was read from the source, but not returned yet.
     next_source: Option<ListedKey>,
@@ -47,22 +42,27 @@ pub struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Opens both listings. Without a `target`, all keys of the source are new.
+    /// Opens both listings. `target` addresses the cluster's bucket with the admin token. Without
+    /// it, all keys of the source are new.
     pub fn new(
         source: &'a ObjectSource,
         target: Option<&'a S3Bucket>,
         lists_versions: bool,
     ) -> Result<Self, String> {
-        let open = |bucket: &S3Bucket| StoreKeys {
-            listing: Listing::new(bucket, source.prefix(), lists_versions),
-            connection: S3Connection::new(&bucket.store),
-        };
+        let prefix = source.prefix();
         Ok(Self {
             source: match source {
-                ObjectSource::Store(bucket) => SourceKeys::Store(open(bucket).into()),
+                ObjectSource::Store(bucket) => SourceKeys::Store(
+                    Listing::new(bucket, prefix, lists_versions).into(),
+                    S3Connection::new(&bucket.store).into(),
+                ),
                 ObjectSource::Files(bucket) => SourceKeys::Files(folder::list_keys(bucket)?),
             },
-            target: target.map(|bucket| (bucket, open(bucket))),
+            target: target.map(|bucket| TargetKeys {
+                bucket,
+                listing: RecordListing::new(bucket, prefix, lists_versions),
+                connection: S3Connection::new(&bucket.store),
+            }),
             lists_versions,
             next_source: None,
             next_target: None,
@@ -84,8 +84,8 @@ impl<'a> Comparison<'a> {
         let Some((key, source)) = self.next_source.take() else { return Ok(None) };
         let target = match &mut self.target {
             // The source lists out of order, so the cluster's listing is past this key already.
-            Some((bucket, keys)) if key <= self.passed_key => {
-                look_up_key(&mut keys.connection, bucket, &key, self.lists_versions).await?
+            Some(TargetKeys { bucket, connection, .. }) if key <= self.passed_key => {
+                look_up_records(connection, bucket, &key, self.lists_versions).await?
             }
             Some(_) | None => Vec::new(),
         };
@@ -96,12 +96,12 @@ impl<'a> Comparison<'a> {
     async fn read_ahead(&mut self) -> Result<(), String> {
         if self.next_source.is_none() {
             self.next_source = match &mut self.source {
-                SourceKeys::Store(keys) => keys.next_key().await?,
+                SourceKeys::Store(listing, connection) => listing.next_key(connection).await?,
                 SourceKeys::Files(keys) => keys.next().transpose()?,
             };
         }
-        if let (None, Some((_, keys))) = (&self.next_target, &mut self.target) {
-            self.next_target = keys.next_key().await?;
+        if let (None, Some(keys)) = (&self.next_target, &mut self.target) {
+            self.next_target = keys.listing.next_key(&mut keys.connection).await?;
         }
         Ok(())
     }
@@ -109,6 +109,8 @@ impl<'a> Comparison<'a> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::client::{
         S3Store,
@@ -181,8 +183,14 @@ mod tests {
     #[test]
     fn key_out_of_order_is_looked_up_in_the_target() {
         let (source, _) = serve_pages(vec![build_page(&["a/b", "a-b"], "")]);
+        let build_records = |keys: &[&str]| {
+            let to_record = |key: &&str| json!({ "key": key, "modified": "", "size": 0 });
+            let versions: Vec<_> = keys.iter().map(to_record).collect();
+            response_with_body(&json!({ "versions": versions }).to_string())
+        };
         let (target, _) =
-            serve_pages(vec![build_page(&["a-b", "a/b"], ""), build_page(&["a-b"], "")]);
+            serve_pages(vec![build_records(&["a-b", "a/b"]), build_records(&["a-b"])]);
+        let target = target.store.with_admin_token("t").bucket("id");
         assert_eq!(
             compare_buckets(&source, Some(&target)).unwrap(),
             ["a-b 01", "a/b 11", "a-b 11"]

@@ -2,7 +2,7 @@
 //!
 //! The code that copies objects expects HTTP responses. So this module builds the response that the
 //! store would have sent, from what the backup has recorded. Import and restore then share that
-//! code.
+//! code. The cluster lists its own versions as the same records, so they are described alike.
 
 use std::{
     fs::File,
@@ -55,10 +55,10 @@ pub enum Piece {
 /// An upload by an HTML form can store metadata with characters that HTTP forbids in a header. A
 /// field with such a character in its name is left out. Control characters in a value are encoded
 /// if the field is user metadata, and become spaces in any other field.
-pub fn list_stored_headers(file: &SourceFile) -> Vec<(String, Bytes)> {
+pub fn list_stored_headers(object: &ObjectRecord) -> Vec<(String, Bytes)> {
     let is_control = |byte: &u8| byte.is_ascii_control() && *byte != b'\t';
     let mut headers = Vec::new();
-    for (name, value) in &file.entry.object.headers {
+    for (name, value) in &object.headers {
         if !name.bytes().all(is_token_byte) {
             continue;
         }
@@ -83,10 +83,10 @@ pub fn list_checksum_headers(file: &SourceFile) -> Vec<(String, String)> {
 }
 
 /// The head of the response with which the store would have sent `len` bytes of this version.
-fn build_head(file: &SourceFile, len: u64) -> HttpResponse {
-    let object = &file.entry.object;
+/// `crc64nvme` is the backup's own checksum of a version that has none.
+fn build_head(object: &ObjectRecord, crc64nvme: Option<&str>, len: u64) -> HttpResponse {
     let mut headers = Vec::new();
-    for (name, value) in list_stored_headers(file) {
+    for (name, value) in list_stored_headers(object) {
         // The store encodes user metadata that is not ASCII.
         let value =
             if name.starts_with(USER_PREFIX) { encode_rfc2047(&value) } else { value.into() };
@@ -103,7 +103,7 @@ fn build_head(file: &SourceFile, len: u64) -> HttpResponse {
     {
         add(algorithm.header_name(), &checksum.value);
         add("x-amz-checksum-type", &checksum.scope);
-    } else if let Some(checksum) = &file.entry.crc64nvme {
+    } else if let Some(checksum) = crc64nvme {
         add(Algorithm::Crc64Nvme.header_name(), checksum);
     }
     HttpResponse { status: 200, headers, ..HttpResponse::default() }
@@ -121,13 +121,22 @@ pub fn inspect_file(
         let context = if file.is_from_backup { "the backup lacks it: " } else { "" };
         return Inspection::Unreadable(format!("{context}{reason}"));
     }
-    let attributes = match read_attributes(object, features) {
-        Ok(attributes) => attributes,
-        Err(reason) => return Inspection::Unreadable(reason),
-    };
+    match describe_record(object, listed, features) {
+        Ok(info) => Inspection::Found(info.into()),
+        Err(reason) => Inspection::Unreadable(reason),
+    }
+}
+
+/// Describes a `listed` version by its record, with the attributes that `features` selects.
+pub fn describe_record(
+    record: &ObjectRecord,
+    listed: &ListedVersion,
+    features: ObjectFeatures,
+) -> Result<VersionInfo, String> {
+    let attributes = read_attributes(record, features)?;
     let mut info = VersionInfo { attributes, ..VersionInfo::default() };
-    parse_head(&mut info, &build_head(file, object.size), &object.key);
-    Inspection::Found(VersionInfo { listed: listed.clone(), ..info }.into())
+    parse_head(&mut info, &build_head(record, None, record.size), &record.key);
+    Ok(VersionInfo { listed: listed.clone(), ..info })
 }
 
 /// The attributes that the copy of a recorded version gets.
@@ -166,7 +175,7 @@ fn read_attributes(record: &ObjectRecord, features: ObjectFeatures) -> Result<At
 /// Opens a piece of a version from a folder. Returns the head of a response, and its body.
 pub fn open_piece(file: &SourceFile, piece: Piece) -> Result<(HttpResponse, OpenFile), CopyError> {
     let (start, len) = locate_piece(&file.entry, piece);
-    let head = build_head(file, len);
+    let head = build_head(&file.entry.object, file.entry.crc64nvme.as_deref(), len);
     let Some(path) = &file.path else { return Ok((head, OpenFile::default())) };
     let failed = |error| describe_error(path, &error);
     let mut opened = File::open(path).map_err(failed)?;

@@ -1,6 +1,7 @@
 //! Reads access keys, settings, listings and contents from stores and folders. Nothing here writes.
 
 pub mod admin;
+pub mod cluster;
 pub mod comparison;
 pub mod cors;
 pub mod error;
@@ -10,4 +11,5 @@ pub mod inspect;
 pub mod listing;
 mod plain_folder;
 pub mod reader;
+pub mod records;
 pub mod settings;

@@ -1,9 +1,10 @@
-//! Reads the settings of a bucket through the S3 API, such as its versioning or its lifecycle
-//! rules.
+//! Reads the settings of a bucket, such as its versioning or its lifecycle rules: those of another
+//! store through the S3 API, and those of the cluster from the bucket's record.
 //!
 //! The settings of another store are converted to the form in which Mews prints them, so that they
 //! can be compared as text. What Mews does not support is left out, and reported in the notes.
 
+use mews_admin_api::api::BucketRecord;
 use mews_s3::{bucket::document::normalize_setting, request::acl::canned_name};
 use serde_json::Value;
 
@@ -78,37 +79,27 @@ fn fetch_setting(
     })
 }
 
-/// Reads the settings of a bucket of the cluster, so that they can be compared as text with those
-/// of the source.
+/// The settings of a bucket of the cluster, in a form that can be compared as text with those of
+/// the source.
 ///
-/// For a restore, the documents stay as they are, because a backup has stored them exactly as the
-/// cluster prints them. An import has converted the documents of its source, so the cluster's
-/// documents get the same conversion. In both cases, an ACL document is reduced to a name such as
-/// `public-read`.
-///
-/// Event notifications are only read for a restore, because an import does not copy them.
-pub fn read_from_cluster(s3_bucket: &S3Bucket, purpose: Purpose) -> Result<Vec<Setting>, String> {
-    let mut connection = S3Connection::new(&s3_bucket.store);
-    let mut settings = Vec::new();
-    for kind in SettingKind::list_documents() {
-        if !kind.is_imported() && !purpose.is_restore() {
-            continue;
-        }
-        match fetch_setting(&mut connection, s3_bucket, kind.name())? {
-            FetchedSetting::Set(document) if purpose.is_restore() && kind != ACL => {
-                settings.push(Setting { kind, document });
-            }
-            FetchedSetting::Set(document) => {
-                let document = convert_setting(kind, &document, &mut Notes::default())?;
-                settings.extend(document.map(|document| Setting { kind, document }));
-            }
-            FetchedSetting::Unset | FetchedSetting::Unsupported => {}
-            FetchedSetting::Refused(reason) => {
-                return Err(format!("cannot read its {} in the cluster: {reason}", kind.title()));
-            }
-        }
-    }
-    Ok(settings)
+/// For a restore, the documents stay as they are, because a backup has stored the same record. An
+/// import has converted the documents of its source, so the cluster's documents get the same
+/// conversion. It leaves out the event notifications, which an import does not copy.
+pub fn convert_cluster_settings(record: &BucketRecord, purpose: Purpose) -> Vec<Setting> {
+    let convert = |kind: SettingKind| {
+        let recorded = record.settings.get(kind.name())?;
+        // A record has the name of an ACL, which needs no conversion.
+        let document = if purpose.is_restore() || kind == ACL {
+            recorded.clone()
+        } else {
+            // A document that cannot be converted stays as it is, and so counts as different.
+            let converted = convert_setting(kind, recorded, &mut Notes::default());
+            converted.unwrap_or_else(|_| Some(recorded.clone()))?
+        };
+        Some(Setting { kind, document })
+    };
+    let kinds = SettingKind::list_documents();
+    kinds.filter(|kind| kind.is_imported() || purpose.is_restore()).filter_map(convert).collect()
 }
 
 /// Reads these kinds of settings from a bucket of another store into `bucket`, and notes each that

@@ -2,6 +2,7 @@
 
 mod access;
 mod continued;
+mod cost;
 mod damaged_row;
 mod disks;
 mod exclude;

@@ -22,7 +22,7 @@ pub struct HeldRequest {
     client: TcpStream,
     /// Its first line.
     pub line: String,
-    bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
 }
 
 impl Proxy {
