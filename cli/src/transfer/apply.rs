@@ -57,13 +57,13 @@ struct ReadyBucket {
 }
 
 /// Performs the four steps. `surveys` are the preview's findings for each bucket. `total` is the
-/// number and the size of the objects to copy, if the preview knows them.
+/// number and the size of the objects to copy.
 pub fn apply_plan(
     session: &mut Session<'_>,
     surveys: Vec<Option<BucketSurvey>>,
-    total: Option<(u64, u64)>,
+    total: (u64, u64),
 ) -> Summary {
-    let progress = Progress::new("", total);
+    let progress = Progress::new("", Some(total));
     let mut summary = Summary::new(session.plan.notes.clone());
     let mut applier = ChangeApplier::new(session.client);
     create_keys_and_buckets(session, &mut applier);
@@ -160,9 +160,8 @@ fn add_copy_marks(
         let (Some(id), Some(survey)) = (applier.bucket_ids.get(&name).cloned(), survey) else {
             continue;
         };
-        let has_work = survey.objects.as_ref().is_none_or(|diff| {
-            diff.tally.copied.count > 0 || diff.tally.updated.count > 0 || diff.tally.needs_repeat()
-        });
+        let tally = &survey.objects.tally;
+        let has_work = tally.copied.count > 0 || tally.updated.count > 0 || tally.needs_repeat();
         if has_work || bucket.treatment.is_unfinished() {
             let alias = mark::build_copy_mark(&id, &scope.to_string());
             applier.apply_each([marks::add_mark(&name, alias)].iter());
@@ -187,10 +186,7 @@ fn configure_bucket(
     write_settings(&mut settings, &target)?;
     // The preview's list of differing keys holds only if the bucket behaves as the preview has
     // assumed.
-    let pending = match (survey.settings, survey.objects) {
-        (Some(assumed), Some(diff)) if assumed.features == settings.features => diff.pending,
-        _ => None,
-    };
+    let pending = survey.objects.pending.filter(|_| survey.settings.features == settings.features);
     Ok(ReadyBucket { position, id, target, settings, pending, has_all_objects: false })
 }
 

@@ -112,7 +112,7 @@ pub fn survey_losses(
     surveys: &mut [Option<BucketSurvey>],
 ) -> LostObjects {
     let purpose = session.source.purpose;
-    let mut diffs = surveys.iter().flatten().filter_map(|survey| survey.objects.as_ref());
+    let mut diffs = surveys.iter().flatten().map(|survey| &survey.objects);
     let is_needed = match purpose {
         Purpose::Import => false,
         // `mews fix` has just healed the lost objects.
@@ -142,8 +142,8 @@ pub fn survey_losses(
         let name = session.name_bucket(*position);
         session.plan.notes.append(format_args!("bucket {name}"), &notes);
         lost.found += tally.healed.count;
-        if let Some(diff) = surveys[*position].as_mut().and_then(|survey| survey.objects.as_mut()) {
-            diff.tally.healed = tally.healed;
+        if let Some(survey) = &mut surveys[*position] {
+            survey.objects.tally.healed = tally.healed;
         }
     }
     session.plan.notes.omissions.extend(lost.advise_rest());

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::{
     copy::tally::Tally,
     model::{inventory::InventoryBucket, notes::Notes, setting::VERSIONING},
+    plan::settings::SettingsPlan,
     session::Session,
     survey::BucketSurvey,
 };
@@ -31,9 +32,8 @@ pub struct Preview {
     keys: u64,
     /// The number of new buckets.
     buckets: u64,
-    /// The number and the size of the objects to copy; `None` if some bucket could not be compared
-    /// yet.
-    pub objects: Option<(u64, u64)>,
+    /// The number and the size of the objects to copy.
+    pub objects: (u64, u64),
     /// Whether there is anything to change.
     has_work: bool,
     /// The number of objects that are equal on both sides.
@@ -62,7 +62,7 @@ impl Preview {
             notes: plan.notes.clone(),
             keys: count(|change| matches!(change, Change::ImportKey { .. })),
             buckets: count(|change| matches!(change, Change::MakeBucket { .. })),
-            objects: Some((0, 0)),
+            objects: (0, 0),
             has_work: !plan.changes.is_empty(),
             same: 0,
             added: 0,
@@ -74,19 +74,19 @@ impl Preview {
         for (position, (bucket, survey)) in source.buckets.iter().zip(surveys).enumerate() {
             let Some(survey) = survey else { continue };
             let name = bucket.name();
-            let tally = survey.objects.as_ref().map(|diff| &diff.tally);
-            preview.add_settings(&name, survey);
+            let tally = &survey.objects.tally;
+            preview.add_settings(&name, &survey.settings);
             preview.add_objects(&name, tally);
             if let Some(review) = session.reviews.get(position) {
                 preview.add_publications(&name, &review.gains, tally);
             }
-            let copies_objects = tally.is_some_and(|tally| tally.copied.count > 0);
-            if copies_objects && bucket.find_setting(VERSIONING).is_some() {
+            if tally.copied.count > 0 && bucket.find_setting(VERSIONING).is_some() {
                 preview.notes.hint("copies have other version IDs than at the source");
             }
             buckets.push(describe_bucket(bucket, tally));
         }
-        preview.notes.hints.extend(session.describe_exclusions(preview.objects.is_some()));
+        let has_compared_all = true;
+        preview.notes.hints.extend(session.describe_exclusions(has_compared_all));
         preview.json = json!({
             "applied": false,
             "changes": Value::from_iter(plan.changes.iter().map(|it| it.to_json(Dialect::Import))),
@@ -107,12 +107,13 @@ impl Preview {
 
     /// Adds the lines about what becomes public in a bucket. `gains` describes the public access
     /// that the bucket itself gets, and `tally` has its objects.
-    fn add_publications(&mut self, name: &str, gains: &[String], tally: Option<&Tally>) {
+    fn add_publications(&mut self, name: &str, gains: &[String], tally: &Tally) {
         if !gains.is_empty() {
             self.add_work(name, format!("make it public: {}", gains.join("; ")));
             self.published.push(format!("the bucket {name}"));
         }
-        if let Some(objects) = tally.map(|it| &it.public_afterwards).filter(|it| it.count > 0) {
+        let objects = &tally.public_afterwards;
+        if objects.count > 0 {
             self.add_work(name, format!("make public {objects}"));
             self.published
                 .push(format!("{} in {name}", format_count(objects.count, "object", "objects")));
@@ -121,29 +122,16 @@ impl Preview {
 
     /// Adds the line about the settings of a bucket that change, and the notes about those that do
     /// not.
-    fn add_settings(&mut self, name: &str, survey: &BucketSurvey) {
-        match &survey.settings {
-            Some(plan) => {
-                let kinds = plan.list_changes();
-                if !kinds.is_empty() {
-                    self.add_work(name, kinds.join(", "));
-                }
-                self.notes.append(format_args!("bucket {name}"), &plan.notes);
-            }
-            None => self.add_work(
-                name,
-                "compare the settings, which no key of the cluster may read".to_owned(),
-            ),
+    fn add_settings(&mut self, name: &str, plan: &SettingsPlan) {
+        let kinds = plan.list_changes();
+        if !kinds.is_empty() {
+            self.add_work(name, kinds.join(", "));
         }
+        self.notes.append(format_args!("bucket {name}"), &plan.notes);
     }
 
-    /// Adds the lines and notes about the objects of a bucket. `tally` is `None` if the objects
-    /// could not be compared yet.
-    fn add_objects(&mut self, name: &str, tally: Option<&Tally>) {
-        let Some(tally) = tally else {
-            self.objects = None;
-            return self.add_work(name, "copy the objects that differ".to_owned());
-        };
+    /// Adds the lines and notes about the objects of a bucket.
+    fn add_objects(&mut self, name: &str, tally: &Tally) {
         if tally.copied.count > 0 {
             let objects = format_count(tally.copied.count, "object", "objects");
             let bytes = BinarySize(tally.bytes);
@@ -165,10 +153,8 @@ impl Preview {
         if tally.updated.count > 0 {
             self.add_work(name, format!("update tags, locks or ACLs of {}", tally.updated));
         }
-        if let Some((objects, bytes)) = &mut self.objects {
-            *objects += tally.copied.count;
-            *bytes += tally.bytes;
-        }
+        self.objects.0 += tally.copied.count;
+        self.objects.1 += tally.bytes;
         self.same += tally.same;
         self.added += tally.added.count;
         self.notes.append(format_args!("bucket {name}"), &tally.to_notes());
@@ -219,12 +205,9 @@ impl Preview {
 
     /// The sentence that the user confirms. `cluster` is the URL of the cluster.
     pub fn question(&self, cluster: &str) -> String {
-        let objects = match self.objects {
-            None => "objects".to_owned(),
-            Some((objects, bytes)) => {
-                format!("{} ({})", format_count(objects, "object", "objects"), BinarySize(bytes))
-            }
-        };
+        let (count, bytes) = self.objects;
+        let objects =
+            format!("{} ({})", format_count(count, "object", "objects"), BinarySize(bytes));
         let keys = format_count(self.keys, "key", "keys");
         let buckets = format_count(self.buckets, "new bucket", "new buckets");
         let mut text =
@@ -275,20 +258,20 @@ impl Preview {
     }
 }
 
-/// One bucket in the output of `--json`. Without a `tally`, the counts are null.
-fn describe_bucket(bucket: &InventoryBucket, tally: Option<&Tally>) -> Value {
+/// One bucket in the output of `--json`.
+fn describe_bucket(bucket: &InventoryBucket, tally: &Tally) -> Value {
     let settings: Vec<_> = bucket.settings.iter().map(|setting| setting.kind.title()).collect();
     json!({
         "bucket": bucket.name(),
         "settings": settings,
-        "objects": tally.map(|tally| tally.copied.count),
-        "bytes": tally.map(|tally| tally.bytes),
-        "updates": tally.map(|tally| tally.updated.count),
-        "healed": tally.map(|tally| tally.healed.count),
-        "unchanged": tally.map(|tally| tally.same),
-        "excluded": tally.map(|tally| tally.excluded),
-        "newerInCluster": tally.map(|tally| tally.newer.count),
-        "onlyInCluster": tally.map(|tally| tally.added.count + tally.orphaned.count),
+        "objects": tally.copied.count,
+        "bytes": tally.bytes,
+        "updates": tally.updated.count,
+        "healed": tally.healed.count,
+        "unchanged": tally.same,
+        "excluded": tally.excluded,
+        "newerInCluster": tally.newer.count,
+        "onlyInCluster": tally.added.count + tally.orphaned.count,
     })
 }
 

@@ -16,10 +16,10 @@ use super::{
 };
 use crate::{client::S3Bucket, failure::Failure};
 
-/// What a transfer will do to one bucket. A field is `None` if it could not be compared yet.
+/// What a transfer will do to one bucket.
 pub struct BucketSurvey {
-    pub settings: Option<SettingsPlan>,
-    pub objects: Option<BucketDiff>,
+    pub settings: SettingsPlan,
+    pub objects: BucketDiff,
 }
 
 /// Compares all buckets of the source. The result has `None` for each that is not transferred.
@@ -79,5 +79,5 @@ fn survey_bucket(
     if objects.end == WalkEnd::StoreDown {
         return Err(Failure::Failed(objects.tally.failures.join("\n")));
     }
-    Ok(BucketSurvey { settings: Some(settings), objects: Some(objects) })
+    Ok(BucketSurvey { settings, objects })
 }
