@@ -22,8 +22,8 @@ def start_thread(work: Callable[..., None], *arguments: object) -> None:
     threading.Thread(target=work, args=arguments, daemon=True).start()
 
 
-def pass_bytes(source: socket.socket, sink: socket.socket, delay: float) -> None:
-    """Passes bytes on after `delay` seconds."""
+def pass_bytes(source: socket.socket, sink: socket.socket, delay: float, observe: Callable[[bytes], None] | None = None) -> None:
+    """Passes bytes on after `delay` seconds. `observe` sees each piece when it arrives."""
     pieces: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
 
     def deliver() -> None:
@@ -37,11 +37,14 @@ def pass_bytes(source: socket.socket, sink: socket.socket, delay: float) -> None
     start_thread(deliver)
     with suppress(OSError):
         while received := source.recv(1 << 20):
+            if observe:
+                observe(received)
             pieces.put((time.monotonic() + delay, received))
     pieces.put((0, b""))
 
 
-def run_proxy(listener: socket.socket, target: str, delay: float) -> None:
+def run_proxy(listener: socket.socket, target: str, delay: float, observe: Callable[[bytes], None] | None = None) -> None:
+    """`observe` sees the bytes that clients send."""
     host, port = target.split(":")
     while True:
         near, _ = listener.accept()
@@ -53,7 +56,7 @@ def run_proxy(listener: socket.socket, target: str, delay: float) -> None:
             continue
         for source, sink in ((near, far), (far, near)):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            start_thread(pass_bytes, source, sink, delay)
+            start_thread(pass_bytes, source, sink, delay, observe if source is near else None)
 
 
 def configure_node(home: Path, delay: float, peers: list[str], copies: int) -> tuple[list[str], str, str]:
