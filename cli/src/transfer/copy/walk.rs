@@ -24,7 +24,11 @@ use crate::{
     client::{S3Bucket, S3Connection, S3Request},
     transfer::{
         model::{options::TransferOptions, version::KeyVersions},
-        read::{comparison::Comparison, error::CopyError, listing::is_store_down},
+        read::{
+            comparison::{Comparison, ListingError},
+            error::CopyError,
+            listing::is_store_down,
+        },
     },
 };
 
@@ -96,13 +100,16 @@ impl BucketWalk<'_> {
         if listed.is_err() || diff.end != WalkEnd::Complete {
             diff.pending = None;
         }
-        if let Err(reason) = listed {
+        if let Err(error) = listed {
+            // A store or the cluster may list the remaining keys when the command is repeated, so
+            // the walk counts as aborted. A damaged backup never will, so its walk counts as
+            // complete. Otherwise, the restore would never give the bucket its last settings.
+            let (reason, may_succeed_later) = match error {
+                ListingError::Source(reason) => (reason, self.pair.source.as_store().is_some()),
+                ListingError::Cluster(reason) => (reason, true),
+            };
             diff.tally.record_failure(format!("bucket {}: {reason}", self.pair.name));
-            // The listing has failed. Another store may list the remaining keys when the command is
-            // repeated, so its walk counts as aborted. A damaged backup never will, so its walk
-            // counts as complete. Otherwise, the restore would never give the bucket its last
-            // settings.
-            if self.pair.source.as_store().is_some() {
+            if may_succeed_later {
                 diff.end = diff.end.max(WalkEnd::Aborted);
             }
         }
@@ -110,7 +117,11 @@ impl BucketWalk<'_> {
     }
 
     /// Runs the listing and the workers until all have ended. Returns the error of the listing.
-    fn run_tasks(&self, keys: Option<Vec<KeyVersions>>, state: &WalkState) -> Result<(), String> {
+    fn run_tasks(
+        &self,
+        keys: Option<Vec<KeyVersions>>,
+        state: &WalkState,
+    ) -> Result<(), ListingError> {
         // The queue holds one key for each worker, so that the workers have work while a page is
         // listed.
         let (sender, receiver) = channel::bounded(self.options.connections);
@@ -137,10 +148,11 @@ impl BucketWalk<'_> {
         keys: Option<Vec<KeyVersions>>,
         sender: channel::Sender<KeyVersions>,
         state: &WalkState,
-    ) -> Result<(), String> {
+    ) -> Result<(), ListingError> {
         let BucketPair { pattern_names, source, records, lists_versions, .. } = self.pair;
         let mut keys = keys.map(Vec::into_iter);
-        let mut comparison = Comparison::new(source, records.as_ref(), *lists_versions)?;
+        let mut comparison = Comparison::new(source, records.as_ref(), *lists_versions)
+            .map_err(ListingError::Source)?;
         loop {
             let next = match &mut keys {
                 Some(keys) => keys.next(),

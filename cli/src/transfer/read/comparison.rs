@@ -28,6 +28,13 @@ struct TargetKeys<'a> {
     connection: S3Connection,
 }
 
+/// The listing that has failed, and why.
+#[derive(Debug)]
+pub enum ListingError {
+    Source(String),
+    Cluster(String),
+}
+
 pub struct Comparison<'a> {
     source: SourceKeys<'a>,
     /// `None` if the cluster lacks the bucket.
@@ -71,7 +78,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// The next key of either side, with its versions on both sides. `None` after the last key.
-    pub async fn next_key_versions(&mut self) -> Result<Option<KeyVersions>, String> {
+    pub async fn next_key_versions(&mut self) -> Result<Option<KeyVersions>, ListingError> {
         self.read_ahead().await?;
         let source_key = self.next_source.as_ref().map(|(key, _)| key);
         let comes_first = |(key, _): &mut ListedKey| source_key.is_none_or(|other| *key <= *other);
@@ -85,7 +92,9 @@ impl<'a> Comparison<'a> {
         let target = match &mut self.target {
             // The source lists out of order, so the cluster's listing is past this key already.
             Some(TargetKeys { bucket, connection, .. }) if key <= self.passed_key => {
-                look_up_records(connection, bucket, &key, self.lists_versions).await?
+                look_up_records(connection, bucket, &key, self.lists_versions)
+                    .await
+                    .map_err(ListingError::Cluster)?
             }
             Some(_) | None => Vec::new(),
         };
@@ -93,15 +102,17 @@ impl<'a> Comparison<'a> {
     }
 
     /// Reads the next key of each side that has none waiting.
-    async fn read_ahead(&mut self) -> Result<(), String> {
+    async fn read_ahead(&mut self) -> Result<(), ListingError> {
         if self.next_source.is_none() {
-            self.next_source = match &mut self.source {
-                SourceKeys::Store(listing, connection) => listing.next_key(connection).await?,
-                SourceKeys::Files(keys) => keys.next().transpose()?,
+            let next = match &mut self.source {
+                SourceKeys::Store(listing, connection) => listing.next_key(connection).await,
+                SourceKeys::Files(keys) => keys.next().transpose(),
             };
+            self.next_source = next.map_err(ListingError::Source)?;
         }
         if let (None, Some(keys)) = (&self.next_target, &mut self.target) {
-            self.next_target = keys.listing.next_key(&mut keys.connection).await?;
+            let next = keys.listing.next_key(&mut keys.connection).await;
+            self.next_target = next.map_err(ListingError::Cluster)?;
         }
         Ok(())
     }
@@ -135,9 +146,9 @@ mod tests {
     fn compare_buckets(
         source: &S3Bucket,
         target: Option<&S3Bucket>,
-    ) -> Result<Vec<String>, String> {
+    ) -> Result<Vec<String>, ListingError> {
         let source = ObjectSource::Store(source.clone().into());
-        let mut comparison = Comparison::new(&source, target, false)?;
+        let mut comparison = Comparison::new(&source, target, false).unwrap();
         let mut lines = Vec::new();
         while let Some(pair) = smol::block_on(comparison.next_key_versions())? {
             lines.push(format!("{} {}{}", pair.key, pair.source.len(), pair.target.len()));
