@@ -44,6 +44,8 @@ pub struct Segment {
     pub entries: Vec<Entry>,
     /// The lines that have a wrong checksum, or are no valid entries.
     pub damaged: Vec<Vec<u8>>,
+    /// The keys that have a damaged line directly after one of their entries.
+    pub keys_before_damage: BTreeSet<String>,
 }
 
 impl Segment {
@@ -53,7 +55,11 @@ impl Segment {
         for line in split_lines(text) {
             match parse_entry(line) {
                 Some(entry) => segment.entries.push(entry),
-                None => segment.damaged.push(line.to_vec()),
+                None => {
+                    segment.damaged.push(line.to_vec());
+                    let previous = segment.entries.last().map(|entry| entry.object.key.clone());
+                    segment.keys_before_damage.extend(previous);
+                }
             }
         }
         segment
@@ -180,6 +186,7 @@ impl<'a> Catalog<'a> {
             prefix: prefix.to_owned(),
             files: numbers.into_iter().map(|number| self.segment_file(number)).collect(),
             entries: VecDeque::new(),
+            keys_before_damage: BTreeSet::new(),
             damaged_lines: 0,
         }
     }
@@ -278,6 +285,8 @@ pub struct CatalogReader<'a> {
     files: VecDeque<String>,
     /// The rest of the present segment.
     entries: VecDeque<Entry>,
+    /// The [`Segment::keys_before_damage`] of the present segment.
+    keys_before_damage: BTreeSet<String>,
     /// The number of damaged lines that the reader has skipped so far.
     pub damaged_lines: u64,
 }
@@ -287,12 +296,21 @@ impl CatalogReader<'_> {
     pub fn peek_key(&mut self) -> Result<Option<&str>, BackupError> {
         while self.entries.is_empty() {
             let Some(file) = self.files.pop_front() else { break };
-            let Segment { mut entries, damaged } = read_segment(self.folder, &file)?;
+            let Segment { mut entries, damaged, keys_before_damage } =
+                read_segment(self.folder, &file)?;
+            self.keys_before_damage = keys_before_damage;
             entries.retain(|entry| entry.object.key.starts_with(&self.prefix));
             self.damaged_lines += damaged.len() as u64;
             self.entries = entries.into();
         }
         Ok(self.entries.front().map(|entry| entry.object.key.as_str()))
+    }
+
+    /// Whether a damaged line may have had a newer version than `entry`, which must come from the
+    /// last call of [`Self::next_key`]. Only a current version has its file outside `.mews`.
+    pub fn may_lack_newer_version(&self, entry: &Entry) -> bool {
+        self.keys_before_damage.contains(&entry.object.key)
+            && entry.content_file().is_some_and(|file| !format::is_in_tree(file))
     }
 
     /// All entries of the next key. The entries that belong to one run of the backup are in the

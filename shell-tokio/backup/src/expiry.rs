@@ -236,7 +236,7 @@ fn expire_segment(
     if can_skip_segment(&text) {
         return Ok(());
     }
-    let Segment { entries, damaged } = Segment::parse(&text);
+    let Segment { entries, damaged, .. } = Segment::parse(&text);
     let is_expired = |entry: &Entry| entry.gone_in_run.is_some_and(|gone| gone <= oldest_kept);
     let (expired, kept): (Vec<_>, Vec<_>) = entries.into_iter().partition(is_expired);
     if !damaged.is_empty() {

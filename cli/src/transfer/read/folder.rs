@@ -6,11 +6,12 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use mews_backup::{BackupError, BucketState, Catalog, CatalogReader, Entry, Folder};
+use mews_backup::{BackupError, BucketState, Catalog, CatalogReader, Entry, Folder, MissingReason};
 use mews_base::date;
 
 use super::{listing::ListedKey, plain_folder};
 use crate::transfer::model::{
+    setting::VERSIONING,
     source::{FileBucket, FileOrigin},
     version::{ListedVersion, SourceFile},
 };
@@ -84,6 +85,7 @@ struct BackupKeys<'a> {
     reader: CatalogReader<'a>,
     /// Whether only the keys with some prefix are listed.
     has_prefix: bool,
+    is_versioned: bool,
     /// The number of versions that the run has counted in the whole bucket, if it has seen them
     /// all.
     recorded: Option<u64>,
@@ -109,6 +111,7 @@ impl<'a> BackupKeys<'a> {
             reader: catalog.read_keys(prefix),
             catalog,
             has_prefix: !prefix.is_empty(),
+            is_versioned: state.bucket.settings.contains_key(VERSIONING.name()),
             recorded: state.objects,
             listed: 0,
             failure: None,
@@ -131,6 +134,14 @@ impl<'a> BackupKeys<'a> {
             entries.retain(|entry| entry.is_in_run(self.run));
             let Some(key) = entries.first().map(|entry| entry.object.key.clone()) else { continue };
             self.listed += entries.len() as u64;
+            // An older version must not become current, because it might be public then.
+            if let Some(newest) = entries.last_mut()
+                && self.is_versioned
+                && self.reader.may_lack_newer_version(newest)
+            {
+                let reason = "a damaged line of the catalog may have had its current version";
+                newest.missing = Some(MissingReason::NotCopied(reason.to_owned()));
+            }
             let files = entries.into_iter().map(|entry| locate_entry(self.folder, entry));
             return Ok(Some((key, files.map(to_listed).collect())));
         }

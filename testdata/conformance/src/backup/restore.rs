@@ -207,6 +207,28 @@ fn no_older_version_becomes_current_if_the_current_file_is_damaged_or_missing() 
 }
 
 #[test]
+fn no_older_version_becomes_current_if_the_line_of_the_current_one_is_damaged() {
+    let site = Site::start();
+    let target = Site::start();
+    let backup = site.path("backup");
+    let bucket = site.bucket(BUCKET);
+    bucket.set_versioning("Enabled");
+    for key in ["a", "b", "c"] {
+        ["address", "redacted"].iter().for_each(|content| bucket.put(key, content.as_bytes()));
+    }
+    site.run_ok(&["backup", &backup]);
+    let catalog = format!("{backup}/.mews/catalog/{BUCKET}/000001.jsonl");
+    let text = fs::read_to_string(&catalog).unwrap();
+    let mut lines: Vec<_> = text.lines().collect();
+    // The current version of `a`, and the older one of `c`.
+    (lines[1], lines[4]) = ("rot", "rot");
+    fs::write(&catalog, lines.join("\n")).unwrap();
+    target.expect(&["restore", &backup, "--yes"], 1, "may have had its current version");
+    let contents = ["a", "b", "c"].map(|key| target.bucket(BUCKET).get(key));
+    assert_eq!(contents, ["404", "redacted", "redacted"]);
+}
+
+#[test]
 fn upload_compares_contents_also_with_parts() {
     let site = Site::start();
     let bucket = site.bucket(BUCKET);
