@@ -386,7 +386,7 @@ impl ObjectReader for ClusterReader<'_> {
             None => {
                 let store = self.source.client.open_store();
                 let store = store.map_err(|failure| ReadError::Unreachable(failure.to_string()))?;
-                self.open.insert((store.bucket(&bucket.id), S3Connection::new(&store)))
+                self.open.insert((store.bucket(&bucket.id), S3Connection::with_blocking_io(&store)))
             }
         };
         let mut offset = 0;

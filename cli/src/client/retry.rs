@@ -20,6 +20,10 @@ pub const ATTEMPTS_MAX: u32 = 7;
 /// The pauses between all attempts take 31 s in total.
 const BACKOFF: Backoff = Backoff::from_millis(500, 16_000);
 
+/// The longest wait for one read or write, and the error after it.
+const IO_TIMEOUT: Duration = Duration::from_mins(1);
+const IO_TIMEOUT_REASON: &str = "no response for 60 seconds";
+
 /// Repeats a request while the store answers 503. Other failures are not retried.
 pub fn retry_while_busy<E>(
     mut send: impl FnMut() -> Result<HttpResponse, E>,
@@ -41,7 +45,13 @@ pub async fn back_off(attempts: u32) {
 
 /// Fails if nothing happens for too long.
 async fn with_io_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    with_timeout(Duration::from_mins(1), "no response for 60 seconds", work).await
+    match with_timeout(IO_TIMEOUT, IO_TIMEOUT_REASON, work).await {
+        // This is how a blocking socket reports its timeout.
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            Err(io::Error::new(io::ErrorKind::TimedOut, IO_TIMEOUT_REASON))
+        }
+        result => result,
+    }
 }
 
 /// A connection to a store, for any of its keys and buckets.
@@ -50,6 +60,12 @@ pub struct S3Connection(HttpClient);
 impl S3Connection {
     pub fn new(store: &S3Store) -> Self {
         Self(HttpClient::new(&store.endpoint))
+    }
+
+    /// A connection for a thread that has no other work. Its reads and writes block, which saves a
+    /// timer and a turn through the reactor for each of them.
+    pub fn with_blocking_io(store: &S3Store) -> Self {
+        Self(HttpClient::new(&store.endpoint.with_blocking_io(IO_TIMEOUT)))
     }
 
     /// Sends a request and returns the whole answer, successful or not. Retries transient failures.
