@@ -75,7 +75,7 @@ pub struct SearchArea(Vec<(Position, RowRange)>);
 impl SearchArea {
     /// All rows, including those whose bucket is unknown.
     pub fn of_cluster(cx: &Cx) -> Self {
-        let partitions = cx.view().ring.partitions().into_iter();
+        let partitions = cx.view().ring.partitions();
         Self(partitions.map(|partition| (partition.0, key::partition_range(partition))).collect())
     }
 
