@@ -294,3 +294,4 @@ follow_all(
     follow_single_node_pages, follow_websites, follow_configuration_file, follow_tutorial, follow_restic_copy, follow_rclone_copy, follow_cluster,
     *EXAMPLES,
 )
+assert_all_compared(list_samples())

@@ -53,7 +53,7 @@ def follow_restic_copy(folder, programs):
         assert report in home.query("ListBackups")
 
         new.write("restic.env", home.read("restic.env"))
-        new.run_refused(restore, "photos/secret")
+        new.run_refused(restore, "1 object (secret)")
         new.write("laptop.env", home.read("laptop.env"))
         new.run(". ./laptop.env")
         assert_keys_stored(new, [*keys, "later"])
