@@ -144,8 +144,8 @@ fn an_overdue_backup_is_a_warning_in_status_health_and_metrics() {
 #[test]
 fn regular_runs_make_a_backup_overdue_when_they_stop() {
     const HOUR: u64 = 3600;
-    let rows: [(&str, &[u64], Option<u64>, Option<u64>); 8] = [
-        ("daily", &[DAY, DAY - HOUR], None, Some(2 * DAY)),
+    let rows = [
+        ("daily", &[DAY, DAY - HOUR][..], None, Some(2 * DAY)),
         ("weekly", &[7 * DAY, 7 * DAY], None, Some(14 * DAY)),
         ("hourly", &[HOUR; 10], None, Some(2 * DAY)),
         ("late once", &[DAY, DAY, HOUR, 5 * DAY], None, Some(2 * DAY)),
