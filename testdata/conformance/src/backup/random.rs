@@ -4,17 +4,25 @@
 //! The modules add an owner and a world, who act between and during runs. [`checks`] has what must
 //! hold then.
 
+mod access;
+mod backups;
+mod chapters;
 mod checks;
 pub(crate) mod clock;
 mod commands;
+mod disk;
 mod model;
 mod node;
 mod ordinary;
 mod owner;
 mod planted;
+mod preload;
 pub(super) mod proxy;
+mod restores;
+mod run;
 mod seeds;
 mod story;
+mod survey;
 mod world;
 
 use std::{

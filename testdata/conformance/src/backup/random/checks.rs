@@ -1,15 +1,14 @@
 //! What must hold after each command. The checks see the exit code, the files of the backup, and
-//! S3.
+//! S3. [`super::access`] has the check of property B.
 
 use std::collections::BTreeSet;
 
 use super::{
-    model::{Content, Files, Item, Model, Reader, Run, RunBucket, Store, StoreBucket},
+    model::{History, Model},
     node::Node,
+    run::{Item, Run, RunBucket},
+    survey::{Content, Reader, Store, StoreBucket, Survey},
 };
-
-/// The owner's `--keep`. It is short, because a backup does not count long pauses between its runs.
-pub const KEEP_HOURS: u64 = 24;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Property {
@@ -21,8 +20,12 @@ pub enum Property {
     SuccessIsProof,
     /// D: one bad item costs only itself.
     BadItemCostsItself,
-    /// E: ordinary use raises no question.
+    /// E: ordinary use raises no question, and fails no run.
     AsksOnlyAboutAccidents,
+    /// F: the restore command that a run prints works as long as the run promises to keep the data.
+    PrintedCommandWorks,
+    /// G: a restore as of a time returns nothing that was written later.
+    ReturnsNothingLater,
 }
 
 #[derive(Debug)]
@@ -31,155 +34,195 @@ pub struct Violation {
     pub text: String,
 }
 
-/// The store and the files of the backup, before or after a command.
-pub struct Survey {
-    pub store: Store,
-    pub files: Files,
-}
-
 /// A command that has ended.
 pub struct Outcome {
     pub before: Survey,
     pub after: Survey,
-    pub code: i32,
+    /// `None` if the command was killed.
+    pub code: Option<i32>,
+    pub output: String,
     /// Whether the node reported a wrong clock or a loss when the command began.
     pub was_in_doubt: bool,
 }
 
 impl Outcome {
+    pub fn is_success(&self) -> bool {
+        self.code == Some(0)
+    }
+
     /// The contents that have left the backup, although the store cannot serve them.
     pub fn list_expired<'a>(&'a self, model: &'a Model) -> impl Iterator<Item = &'a Content> {
         model.last_hours.keys().filter(|content| {
-            let mut objects = self.after.store.list_objects();
             self.before.files.has_content(content)
                 && !self.after.files.has_content(content)
-                && !objects.any(|it| it.is_readable && it.content == **content)
+                && !self.after.store.serves_content(content)
+                && !self.after.store.has_older(content)
         })
     }
 
-    /// A missing item violates C after exit code 0, and D after any other one.
-    fn report_missing(&self, place: &str, bucket: &RunBucket, item: &Item) -> Violation {
+    /// A missing version violates C after exit code 0, and D after any other one.
+    fn report_missing(&self, place: &str, bucket: &RunBucket, version: String) -> Violation {
         let property =
-            if self.code == 0 { Property::SuccessIsProof } else { Property::BadItemCostsItself };
+            if self.is_success() { Property::SuccessIsProof } else { Property::BadItemCostsItself };
         let name = bucket.name.main_alias();
-        let text = format!("after exit code {}, {place} lacks {item:?} of {name}", self.code);
+        let text = format!("after exit code {:?}, {place} lacks {version} of {name}", self.code);
         Violation { property, text }
     }
 }
 
-/// A, after any command.
-pub fn check_last_copies(outcome: &Outcome, model: &Model, hour: u64) -> Result<(), Violation> {
+/// A and F, after any command. A content may expire if no run has had it since `due_hour`.
+pub fn check_last_copies(
+    outcome: &Outcome,
+    model: &Model,
+    due_hour: Option<u64>,
+) -> Result<(), Violation> {
     for content in outcome.list_expired(model) {
+        let mut promised = model.promises.iter().flat_map(|it| it.missing.list_contents());
+        let mut property = Property::KeepsLastCopies;
         let reason = if outcome.was_in_doubt {
             "the source is in doubt"
         } else if model.held.contains_key(content) {
             "it has vanished with most of its bucket, and the owner has not agreed"
-        } else if outcome.after.store.list_objects().any(|it| it.content == *content) {
+        } else if model.rolled_back.contains(content) {
+            "the store was rolled back, and nobody has deleted it"
+        } else if outcome.after.store.has_content(content) {
             "the store has lost it, and nobody has deleted it"
-        } else if hour < model.last_hours[content] + KEEP_HOURS {
+        } else if due_hour.is_none_or(|due| due < model.last_hours[content]) {
             "its time has not passed"
+        } else if promised.any(|it| it == content) {
+            property = Property::PrintedCommandWorks;
+            "a run has promised to keep it until the owner agrees"
         } else {
             continue;
         };
-        let path = outcome.before.files.0.iter().find(|(_, it)| *it == content);
+        let path = outcome.before.files.by_path.iter().find(|(_, it)| *it == content);
         let text = format!("the last copy {path:?} has left the backup, although {reason}");
-        return Err(Violation { property: Property::KeepsLastCopies, text });
+        return Err(Violation { property, text });
     }
     Ok(())
 }
 
-/// B, after a restore of `run` without `--overwrite`.
-pub fn check_access(outcome: &Outcome, run: &Run, node: &Node) -> Result<(), Violation> {
-    for bucket in &outcome.after.store.buckets {
-        for (key, object) in &bucket.objects {
-            let is_entitled = |reader| may_read(reader, bucket, &object.content, run, outcome);
-            if is_entitled(Reader::Anonymous) {
-                continue;
-            }
-            let mut others = node.list_readers().filter(|reader| !is_entitled(*reader));
-            if let Some(reader) = others.find(|it| node.lets_read(*it, &bucket.name, key)) {
-                let text = format!("{reader:?} can now read {}/{key}", bucket.name.main_alias());
-                return Err(Violation { property: Property::GivesNoAccess, text });
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Whether the owner's last decisions, as far as the store or the backup has them, let a reader
-/// have this content.
-fn may_read(
-    reader: Reader,
-    bucket: &StoreBucket,
-    content: &Content,
-    run: &Run,
-    outcome: &Outcome,
-) -> bool {
-    let before = &outcome.before.store;
-    let mut origins = run.buckets.iter().filter(|it| it.name.matches_bucket(&bucket.name));
-    if let Some(old) = before.find_bucket(&bucket.name.id) {
-        // To publish a bucket does not publish what it had while it was private.
-        let may_be_public =
-            old.lists_content(content) || origins.any(|it| it.readers.contains(&reader));
-        return old.readers.contains(&reader) && (reader != Reader::Anonymous || may_be_public);
-    }
-    origins.any(|origin| {
-        // A bucket that still exists under another name has the later decisions.
-        let readers = before.find_bucket(&origin.name.id).map_or(&origin.readers, |it| &it.readers);
-        // A new secret has the permissions of its key.
-        let is_new = matches!(reader, Reader::Guest(at) if at >= run.secrets);
-        readers.contains(&reader) || (is_new && !readers.is_empty())
-    })
-}
-
-/// C and D, after a backup. `rotten` has the contents whose files were damaged during the run.
+/// C and D, after a run that was not interrupted. `rotten` has the contents whose files were
+/// damaged during the run.
 pub fn check_backup(
     outcome: &Outcome,
     run: &Run,
     rotten: &BTreeSet<Content>,
 ) -> Result<(), Violation> {
+    let files = &outcome.after.files;
     for bucket in &run.buckets {
-        let is_due =
-            |it: &&Item| (it.is_readable || outcome.code == 0) && !rotten.contains(&it.content);
-        let is_missing = |it: &&Item| outcome.after.files.find_item(&bucket.name, it).is_none();
+        let is_due = |it: &&Item| {
+            (it.is_readable || outcome.is_success())
+                && it.is_copied
+                && !rotten.contains(&it.content)
+        };
+        let is_missing = |it: &&Item| it.find_file(&bucket.name, files).is_none();
         if let Some(item) = bucket.items.iter().filter(is_due).find(is_missing) {
-            return Err(outcome.report_missing("the backup", bucket, item));
+            return Err(outcome.report_missing("the backup", bucket, format!("{item:?}")));
+        }
+        let mut older = bucket.older.difference(rotten).filter(|_| outcome.is_success());
+        if let Some(content) = older.find(|it| !files.has_content(it)) {
+            return Err(outcome.report_missing("the backup", bucket, format!("version {content}")));
         }
     }
     Ok(())
 }
 
-/// C and D, after a restore that was asked for these buckets.
+/// C and D, after a restore that was asked for these buckets, and was not killed.
 pub fn check_restore(
     outcome: &Outcome,
     wanted: &[RunBucket],
+    overwrites: bool,
     model: &Model,
 ) -> Result<(), Violation> {
     for bucket in wanted {
         let is_excused = |item: &Item| {
-            let mut targets = outcome.before.store.list_namesakes(&bucket.name);
-            model.spoiled.contains(&item.content) || targets.any(|it| may_refuse_item(it, item))
+            !item.is_copied
+                || model.spoiled.contains(&item.content)
+                || may_refuse_item(&outcome.before.store, bucket, item, overwrites)
         };
-        let is_due = |item: &&Item| outcome.code == 0 || !is_excused(item);
+        let is_due = |item: &&Item| outcome.is_success() || !is_excused(item);
         let is_missing = |item: &&Item| {
-            !outcome.after.store.list_namesakes(&bucket.name).any(|it| it.serves_item(item))
+            !outcome.after.store.list_namesakes(&bucket.name).any(|it| item.is_served_by(it))
         };
         if let Some(item) = bucket.items.iter().filter(is_due).find(is_missing) {
-            return Err(outcome.report_missing("the store", bucket, item));
+            return Err(outcome.report_missing("the store", bucket, format!("{item:?}")));
         }
     }
     Ok(())
 }
 
-/// Whether an item may need `--overwrite`, because it would replace another object, or be public.
-fn may_refuse_item(target: &StoreBucket, item: &Item) -> bool {
-    let mut present = item.keys.iter().filter_map(|key| target.objects.get(key));
-    present.any(|it| it.content != item.content) || target.readers.contains(&Reader::Anonymous)
+/// Whether a restore may leave an item out: because it would replace another object, would be
+/// public, or would land in a bucket that the stranger has created under the same name.
+pub fn may_refuse_item(store: &Store, bucket: &RunBucket, item: &Item, overwrites: bool) -> bool {
+    store.list_namesakes(&bucket.name).any(|target| {
+        let mut present = item.keys.iter().filter_map(|key| target.objects.get(key));
+        (!overwrites && present.any(|it| it.content != item.content))
+            || target.readers.contains(&Reader::Anonymous)
+            || (target.name.id != bucket.name.id && target.is_created_by_stranger)
+    })
+}
+
+/// The current versions that a command has added, with their buckets and keys.
+fn list_new_objects(outcome: &Outcome) -> Vec<(&StoreBucket, &String, &Content)> {
+    let mut found = Vec::new();
+    for bucket in &outcome.after.store.buckets {
+        let old = outcome.before.store.find_bucket(&bucket.name.id);
+        for (key, object) in &bucket.objects {
+            let was_there = old.and_then(|it| it.objects.get(key));
+            if was_there.is_none_or(|it| it.content != object.content) {
+                found.push((bucket, key, &object.content));
+            }
+        }
+    }
+    found
+}
+
+/// D, after a restore that was not killed: a bad file does not make an older version current.
+pub fn check_current_versions(outcome: &Outcome, wanted: &[RunBucket]) -> Result<(), Violation> {
+    for (bucket, key, content) in list_new_objects(outcome) {
+        let is_outdated = |source: &RunBucket| {
+            let has_successor =
+                |it: &Item| it.is_copied && it.keys == [key.as_str()] && it.content != *content;
+            source.older.contains(content) && source.items.iter().any(has_successor)
+        };
+        if wanted.iter().filter(|it| it.name.matches_bucket(&bucket.name)).any(is_outdated) {
+            let text = format!("an older version of {}/{key} is current", bucket.name.main_alias());
+            return Err(Violation { property: Property::BadItemCostsItself, text });
+        }
+    }
+    Ok(())
+}
+
+/// G, after a restore with `--overwrite` as of a time, before which there were so many `uploads`.
+/// With exit code 0, it must also have replaced the later contents of the `wanted` keys.
+pub fn check_time(
+    outcome: &Outcome,
+    wanted: &[RunBucket],
+    uploads: usize,
+    history: &History,
+) -> Result<(), Violation> {
+    let mut returned = list_new_objects(outcome);
+    for source in wanted.iter().filter(|_| outcome.is_success()) {
+        for bucket in outcome.after.store.list_namesakes(&source.name) {
+            let keys = source.items.iter().filter_map(|item| item.keys.first());
+            let objects = keys.filter_map(|key| bucket.objects.get_key_value(key));
+            returned.extend(objects.map(|(key, object)| (bucket, key, &object.content)));
+        }
+    }
+    match returned.iter().find(|(.., content)| history.upload_numbers[*content] >= uploads) {
+        None => Ok(()),
+        Some((bucket, key, _)) => {
+            let name = bucket.name.main_alias();
+            let text = format!("{name}/{key} has a content from after the time of --at");
+            Err(Violation { property: Property::ReturnsNothingLater, text })
+        }
+    }
 }
 
 /// E, after a backup that has followed only ordinary use.
 pub fn check_no_question(node: &Node) -> Result<(), Violation> {
-    let deletions = &node.run_command(&["backup", "list"])[0]["deletions"];
+    let deletions = &node.list_reports()[0]["deletions"];
     if deletions.is_null() {
         return Ok(());
     }
@@ -187,9 +230,18 @@ pub fn check_no_question(node: &Node) -> Result<(), Violation> {
     Err(Violation { property: Property::AsksOnlyAboutAccidents, text })
 }
 
+/// E, after a backup whose store and disk are sound.
+pub fn check_success(outcome: &Outcome) -> Result<(), Violation> {
+    if outcome.is_success() {
+        return Ok(());
+    }
+    let text = format!("the run ends with {:?}, although nothing is wrong", outcome.code);
+    Err(Violation { property: Property::AsksOnlyAboutAccidents, text })
+}
+
 /// C, after a verification.
 pub fn check_verification(outcome: &Outcome, is_damaged: bool) -> Result<(), Violation> {
-    if is_damaged && outcome.code == 0 {
+    if is_damaged && outcome.is_success() {
         let text = "the verification accepts a damaged backup".to_owned();
         return Err(Violation { property: Property::SuccessIsProof, text });
     }

@@ -4,9 +4,13 @@ use std::{
     fs::{self, File},
     os::unix::fs::FileExt,
     path::Path,
-    process::Command,
+    sync::LazyLock,
     time::{Duration, SystemTime},
 };
+
+use super::preload::compile_library;
+
+static LIBRARY: LazyLock<Vec<u8>> = LazyLock::new(|| compile_library(include_str!("clock.c")));
 
 pub struct Clock {
     library: String,
@@ -17,12 +21,9 @@ pub struct Clock {
 impl Clock {
     /// Its files are in `dir`.
     pub fn build(dir: &Path) -> Self {
-        let [source, library, lead_file] =
-            ["clock.c", "clock.so", "lead"].map(|name| dir.join(name).display().to_string());
-        fs::write(&source, include_str!("clock.c")).expect("a file");
-        let built = Command::new("cc").args(["-shared", "-fPIC", "-o", &library, &source]).output();
-        let built = built.expect("cc runs");
-        assert!(built.status.success(), "{built:?}");
+        let [library, lead_file] =
+            ["clock.so", "lead"].map(|name| dir.join(name).display().to_string());
+        fs::write(&library, &*LIBRARY).expect("a file");
         fs::write(&lead_file, 0u64.to_ne_bytes()).expect("a file");
         Self { library, lead_file, lead: Duration::ZERO }
     }

@@ -1,194 +1,52 @@
-//! What the test knows of the store and the backup. It comes from S3 and from plain files, never
-//! from a command's words.
+//! What the story so far obliges the backup and a restore to.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs, io,
-    path::{Path, PathBuf},
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    run::{Run, RunBucket},
+    survey::{BucketName, Content, Reader, Store},
 };
 
-use mews_core::domain::digest;
-
-/// The MD5 of an object's bytes, which is also its ETag. Each upload has other bytes.
-pub type Content = String;
-
-pub fn identify_content(bytes: &[u8]) -> Content {
-    hex::encode(digest::md5(bytes))
+/// What has happened to each content, in any store.
+#[derive(Default)]
+pub struct History {
+    /// The number of uploads before that of each content.
+    pub upload_numbers: BTreeMap<Content, usize>,
+    readers: BTreeMap<Content, BTreeSet<Reader>>,
 }
 
-/// Somebody other than the owner.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reader {
-    Anonymous,
-    /// A secret of the guest's key, counted from the first one.
-    Guest(usize),
-}
-
-#[derive(Clone, Debug)]
-pub struct Object {
-    pub content: Content,
-    /// Whether a GET returns those bytes.
-    pub is_readable: bool,
-}
-
-#[derive(Clone, Debug)]
-pub struct BucketName {
-    pub id: String,
-    pub aliases: Vec<String>,
-}
-
-impl BucketName {
-    /// A new store has other IDs, and a renamed bucket has other aliases.
-    pub fn matches_bucket(&self, other: &Self) -> bool {
-        self.id == other.id || self.aliases.iter().any(|alias| other.aliases.contains(alias))
+impl History {
+    pub fn add_upload(&mut self, content: Content) {
+        self.upload_numbers.insert(content, self.upload_numbers.len());
     }
 
-    pub fn main_alias(&self) -> &str {
-        &self.aliases[0]
-    }
-}
-
-#[derive(Debug)]
-pub struct StoreBucket {
-    pub name: BucketName,
-    pub objects: BTreeMap<String, Object>,
-    /// Who could read a new object.
-    pub readers: BTreeSet<Reader>,
-}
-
-impl StoreBucket {
-    pub fn lists_content(&self, content: &Content) -> bool {
-        self.objects.values().any(|object| object.content == *content)
-    }
-
-    pub fn serves_item(&self, item: &Item) -> bool {
-        let mut objects = item.keys.iter().filter_map(|key| self.objects.get(key));
-        objects.any(|object| object.is_readable && object.content == item.content)
-    }
-}
-
-/// The store at one moment.
-#[derive(Debug)]
-pub struct Store {
-    pub buckets: Vec<StoreBucket>,
-}
-
-impl Store {
-    pub fn find_bucket(&self, id: &str) -> Option<&StoreBucket> {
-        self.buckets.iter().find(|bucket| bucket.name.id == id)
-    }
-
-    pub fn list_namesakes(&self, name: &BucketName) -> impl Iterator<Item = &StoreBucket> {
-        self.buckets.iter().filter(move |bucket| bucket.name.matches_bucket(name))
-    }
-
-    pub fn list_objects(&self) -> impl Iterator<Item = &Object> {
-        self.buckets.iter().flat_map(|bucket| bucket.objects.values())
-    }
-}
-
-/// A content that was in its bucket during a whole run. It has two keys if it was renamed
-/// meanwhile.
-#[derive(Clone, Debug)]
-pub struct Item {
-    pub keys: Vec<String>,
-    pub content: Content,
-    /// Whether the store could still serve it after the run.
-    pub is_readable: bool,
-}
-
-#[derive(Clone, Debug)]
-pub struct RunBucket {
-    pub name: BucketName,
-    pub items: Vec<Item>,
-    /// Who could read it before or after the run.
-    pub readers: BTreeSet<Reader>,
-}
-
-/// What a run of the backup has to copy.
-#[derive(Clone, Debug)]
-pub struct Run {
-    pub number: u64,
-    pub buckets: Vec<RunBucket>,
-    /// The number of secrets that the guest had got until then.
-    pub secrets: usize,
-}
-
-/// The buckets of a run, from the store before and after it.
-pub fn list_run_buckets(before: &Store, after: &Store) -> Vec<RunBucket> {
-    let describe = |old: &StoreBucket| {
-        let mut name = old.name.clone();
-        let mut readers = old.readers.clone();
-        let Some(new) = after.find_bucket(&name.id) else {
-            return RunBucket { name, items: Vec::new(), readers };
-        };
-        name.aliases.extend(new.name.aliases.iter().cloned());
-        readers.extend(&new.readers);
-        let follow = |(key, object): (&String, &Object)| {
-            let is_same = |it: &(&String, &Object)| it.1.content == object.content;
-            let mut added = new.objects.iter().filter(|it| !old.objects.contains_key(it.0));
-            let stayed = new.objects.get_key_value(key).filter(is_same);
-            let (last_key, last) = stayed.or_else(|| added.find(is_same))?;
-            let mut keys = vec![key.clone(), last_key.clone()];
-            keys.dedup();
-            Some(Item { keys, content: last.content.clone(), is_readable: last.is_readable })
-        };
-        let items = old.objects.iter().filter_map(follow).collect();
-        RunBucket { name, items, readers }
-    };
-    before.buckets.iter().map(describe).collect()
-}
-
-/// A running program may delete files at any time.
-fn skip_missing<T>(result: io::Result<T>) -> Option<T> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        result => Some(result.expect("a read")),
-    }
-}
-
-/// The files below a folder, by their relative paths.
-pub struct Files(pub BTreeMap<PathBuf, Content>);
-
-impl Files {
-    pub fn read_folder(root: &Path) -> Self {
-        let mut files = BTreeMap::new();
-        let mut folders = vec![root.to_owned()];
-        while let Some(folder) = folders.pop() {
-            for entry in skip_missing(fs::read_dir(folder)).into_iter().flatten() {
-                let path = entry.expect("an entry").path();
-                if path.is_dir() {
-                    folders.push(path);
-                } else if let Some(bytes) = skip_missing(fs::read(&path)) {
-                    let content = identify_content(&bytes);
-                    files.insert(path.strip_prefix(root).expect("a child").to_owned(), content);
-                }
+    pub fn add_readers(&mut self, store: &Store) {
+        for bucket in store.buckets.iter().filter(|it| !it.readers.is_empty()) {
+            for content in bucket.list_contents() {
+                self.readers.entry(content.clone()).or_default().extend(&bucket.readers);
             }
         }
-        Self(files)
     }
 
-    pub fn has_content(&self, content: &Content) -> bool {
-        self.0.values().any(|it| it == content)
-    }
-
-    /// The plain file `BUCKET/KEY` of an item, if it has the right bytes.
-    pub fn find_item(&self, bucket: &BucketName, item: &Item) -> Option<PathBuf> {
-        let list_paths = |alias| item.keys.iter().map(move |key| Path::new(alias).join(key));
-        let mut paths = bucket.aliases.iter().flat_map(list_paths);
-        paths.find(|path| self.0.get(path) == Some(&item.content))
-    }
-
-    /// The files in `.mews/runs` whose names are a number and this ending, the oldest first.
-    pub fn list_run_files(&self, ending: &str) -> Vec<(u64, &Path)> {
-        let parse = |path: &Path| -> Option<u64> {
-            path.to_str()?.strip_circumfix(".mews/runs/", ending)?.parse().ok()
-        };
-        self.0.keys().filter_map(|path| Some((parse(path)?, path.as_path()))).collect()
+    pub fn was_readable(&self, content: &Content, reader: Reader) -> bool {
+        self.readers.get(content).is_some_and(|readers| readers.contains(&reader))
     }
 }
 
-/// What the runs so far oblige the backup to.
+/// A run has asked about a bucket, has promised to keep its objects until the owner agrees, and has
+/// printed a command that restores them.
+#[derive(Clone, Debug)]
+pub struct Promise {
+    /// The values of `--bucket` and `--at`.
+    pub folder: String,
+    pub run: u64,
+    /// The arguments after the path of the backup.
+    pub options: Vec<String>,
+    /// It has only the versions that are not back yet.
+    pub missing: RunBucket,
+}
+
+/// The obligations of one backup folder.
 #[derive(Default)]
 pub struct Model {
     pub runs: Vec<Run>,
@@ -196,34 +54,163 @@ pub struct Model {
     pub last_hours: BTreeMap<Content, u64>,
     /// The contents that have vanished with most of this bucket, until the owner agrees.
     pub held: BTreeMap<Content, BucketName>,
+    /// The vanished contents that the owner has given up.
+    agreed: BTreeSet<Content>,
+    /// The contents that a rollback has taken from the store, if the backup can notice it.
+    pub rolled_back: BTreeSet<Content>,
+    /// The store's `lastSuccess` after the last successful run.
+    pub acknowledged: Option<String>,
+    pub promises: Vec<Promise>,
+    /// The buckets that the last run has asked about, as it has named them.
+    pub questions: Vec<String>,
+    /// The buckets with `--turns-over`, each with the ID of its cluster.
+    pub turning: Vec<(BucketName, String)>,
+    /// The objects that a run has seen without a lifecycle rule, as the alias of their bucket,
+    /// their content and their time. No later rule excuses them.
+    unruled: BTreeSet<(String, Content, String)>,
     /// The contents whose file or line of the catalog the world has damaged.
     pub spoiled: BTreeSet<Content>,
 }
 
 impl Model {
-    /// Holds what the last run had, if most of its bucket is not in `store`.
+    pub fn turns_over(&self, bucket: &BucketName) -> bool {
+        self.turning.iter().any(|(name, _)| name.matches_bucket(bucket))
+    }
+
+    /// The contents of a bucket that no lifecycle rule may remove without a question.
+    fn list_protected<'a>(&self, bucket: &'a RunBucket) -> Vec<&'a Content> {
+        if !bucket.has_lifecycle_rule {
+            return bucket.list_contents().collect();
+        }
+        let alias = bucket.name.main_alias();
+        let unruled = bucket.items.iter().filter(|it| {
+            self.unruled.contains(&(alias.to_owned(), it.content.clone(), it.modified.clone()))
+        });
+        unruled.map(|item| &item.content).collect()
+    }
+
+    /// Holds what the last conclusive run had, if most of its bucket is not in `store`. A complete
+    /// run since may have added to the bucket.
     ///
     /// A run may have seen a few more objects than its items. So "most" has a margin: three
     /// quarters, and one more than the ten that the manual names for overwriting.
     pub fn hold_vanished(&mut self, store: &Store) {
-        let is_gone = |item: &&Item| !store.list_objects().any(|it| it.content == item.content);
-        for bucket in self.runs.last().into_iter().flat_map(|run| &run.buckets) {
-            let gone: Vec<_> = bucket.items.iter().filter(is_gone).collect();
-            if gone.len() > 10 && gone.len() * 4 >= bucket.items.len() * 3 {
-                self.held.extend(gone.iter().map(|it| (it.content.clone(), bucket.name.clone())));
+        let Some(last) = self.runs.iter().rposition(|run| run.is_conclusive) else { return };
+        for bucket in &self.runs[last].buckets {
+            let since = self.runs[last..].iter().filter(|run| run.ended.is_some());
+            let since = since.filter_map(|run| run.find_namesake(&bucket.name));
+            let all: BTreeSet<_> = since.flat_map(RunBucket::list_contents).collect();
+            let mut gone = self.list_protected(bucket);
+            gone.retain(|content| !store.has_content(content) && !self.agreed.contains(*content));
+            if gone.len() > 10 && gone.len() * 4 >= all.len() * 3 && !self.turns_over(&bucket.name)
+            {
+                self.held.extend(gone.into_iter().map(|it| (it.clone(), bucket.name.clone())));
             }
         }
     }
 
+    /// The owner gives up what has vanished from the bucket with this alias.
+    pub fn agree(&mut self, alias: &str, store: &Store) {
+        let buckets = self.runs.iter().flat_map(|run| &run.buckets);
+        for bucket in buckets.filter(|it| it.name.aliases.iter().any(|it| it == alias)) {
+            self.held.retain(|_, name| !name.matches_bucket(&bucket.name));
+            self.agreed.extend(bucket.list_contents().filter(|it| !store.has_content(it)).cloned());
+            self.promises.retain(|it| !it.missing.name.matches_bucket(&bucket.name));
+        }
+    }
+
+    /// `--turns-over` ends with its bucket. A new store has other IDs, and keeps that consent.
+    pub fn end_turnovers(&mut self, store: &Store) {
+        self.turning.retain(|(name, cluster_id)| {
+            *cluster_id != store.cluster_id || store.find_bucket(&name.id).is_some()
+        });
+    }
+
+    /// The store has gone back to a state whose report has the time `last_success`.
+    pub fn hold_rolled_back(&mut self, last_success: Option<&str>, store: &Store) {
+        let times = last_success.zip(self.acknowledged.as_deref());
+        if let Some(run) = self.runs.last()
+            && times.is_some_and(|(reported, acknowledged)| reported < acknowledged)
+        {
+            let items = run.buckets.iter().flat_map(|it| &it.items).filter(|it| it.is_copied);
+            let lacking = items.filter(|item| !store.has_content(&item.content));
+            self.rolled_back.extend(lacking.map(|item| item.content.clone()));
+        }
+    }
+
+    /// Without the time of a report, the backup cannot notice a rollback.
+    pub fn forget_report(&mut self) {
+        self.acknowledged = None;
+        self.rolled_back.clear();
+    }
+
     /// A content that is back may be deleted like any other.
     pub fn release_restored(&mut self, store: &Store) {
-        self.held.retain(|content, _| !store.list_objects().any(|it| it.content == *content));
+        self.held.retain(|content, _| !store.has_content(content));
+        self.agreed.retain(|content| !store.has_content(content));
+        self.rolled_back.retain(|content| !store.has_content(content));
+        for Promise { missing, .. } in &mut self.promises {
+            retain_missing(missing, store);
+        }
+        self.promises.retain(|it| it.missing.list_contents().next().is_some());
     }
 
     pub fn add_run(&mut self, run: Run, hour: u64) {
-        for item in run.buckets.iter().flat_map(|bucket| &bucket.items) {
-            self.last_hours.insert(item.content.clone(), hour);
+        for bucket in &run.buckets {
+            let copied = bucket.items.iter().filter(|item| item.is_copied);
+            for content in copied.clone().map(|item| &item.content).chain(&bucket.older) {
+                self.last_hours.insert(content.clone(), hour);
+            }
+            if !bucket.has_lifecycle_rule {
+                let alias = bucket.name.main_alias();
+                let seen =
+                    copied.map(|it| (alias.to_owned(), it.content.clone(), it.modified.clone()));
+                self.unruled.extend(seen);
+            }
         }
         self.runs.push(run);
     }
+
+    /// Records the printed command with these `options`, which restores a `folder` as of a `run`.
+    ///
+    /// An inconclusive run still has objects that the store lacked by then. If the command names
+    /// such a run, it must bring those back.
+    pub fn add_promise(&mut self, folder: &str, run: u64, options: Vec<String>, store: &Store) {
+        self.questions.push(folder.to_owned());
+        if self.promises.iter().any(|it| it.options == options) {
+            return;
+        }
+        for source in self.runs.iter().rev().filter(|it| it.number <= run) {
+            let is_named = |it: &&RunBucket| it.name.aliases.iter().any(|alias| alias == folder);
+            let Some(mut missing) = source.buckets.iter().find(is_named).cloned() else { continue };
+            retain_missing(&mut missing, store);
+            if source.is_conclusive || missing.list_contents().next().is_some() {
+                missing.items.retain(|item| item.is_copied);
+                if !options.iter().any(|it| it == "--to") {
+                    missing.older.clear();
+                }
+                return self.promises.push(Promise {
+                    folder: folder.to_owned(),
+                    run,
+                    options,
+                    missing,
+                });
+            }
+        }
+    }
+
+    /// The last run that has ended by this time. An interrupted one ends when the next one begins.
+    pub fn find_run_before(&self, time: &str) -> Option<&Run> {
+        let has_ended = |&(at, run): &(usize, &Run)| {
+            let end = run.ended.as_ref().or(self.runs.get(at + 1).map(|next| &next.began));
+            end.is_some_and(|end| end.as_str() <= time)
+        };
+        self.runs.iter().enumerate().rfind(has_ended).map(|(_, run)| run)
+    }
+}
+
+/// Keeps the objects that are not current in the store, and the older versions that it lacks.
+pub fn retain_missing(bucket: &mut RunBucket, store: &Store) {
+    bucket.items.retain(|item| !store.list_objects().any(|it| it.content == item.content));
+    bucket.older.retain(|content| !store.has_content(content));
 }

@@ -1,9 +1,12 @@
 //! What the owner does to the store. Each action first creates what it needs, and each change of
 //! access proves its effect.
 
+use std::fs;
+
 use super::{
-    model::{BucketName, Reader},
+    disk::{Disk, copy_folder},
     story::{BUCKETS, Story},
+    survey::{BucketName, Reader, identify_content},
 };
 
 /// A filled bucket has so many objects: enough for a backup to ask about their deletion.
@@ -18,16 +21,29 @@ pub const PREFIXES: [&str; 2] = ["a/", "b/"];
 /// The prefix of renamed objects.
 pub const RENAMED_PREFIX: &str = "renamed/";
 
+/// The key whose versions are the history of a bucket.
+pub const HISTORY_KEY: &str = "dump";
+
+/// A history has many versions, so they are small.
+const DUMP_LEN: usize = 64;
+
+pub const VERSIONING: &str =
+    "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+
 impl Story {
     /// Names sort by their age.
-    fn invent_name(&mut self, stem: &str) -> String {
+    pub fn invent_name(&mut self, stem: &str) -> String {
         self.serial += 1;
         format!("{stem}-{:04}", self.serial)
     }
 
-    /// Random, so that a block has these bytes uncompressed.
-    fn draw_bytes(&mut self) -> Vec<u8> {
-        (0..OBJECT_LEN).map(|_| self.dice.roll(256) as u8).collect()
+    /// The bytes are random, so that a block has them uncompressed.
+    fn put_new_content(&mut self, bucket: &BucketName, key: &str) {
+        let len = if key == HISTORY_KEY { DUMP_LEN } else { OBJECT_LEN };
+        let words = (0..len / 4).map(|_| self.dice.roll(u32::MAX as usize) as u32);
+        let bytes: Vec<u8> = words.flat_map(u32::to_le_bytes).collect();
+        self.history.add_upload(identify_content(&bytes));
+        self.node.upload_content(bucket.main_alias(), key, &bytes);
     }
 
     /// The bucket in focus.
@@ -42,10 +58,11 @@ impl Story {
         }
     }
 
-    /// The key of the newest readable object.
+    /// The key of the newest readable photo.
     pub fn pick_object(&mut self, bucket: &BucketName) -> String {
         let objects = self.node.read_objects(bucket).into_iter();
-        let keys = objects.filter(|(_, object)| object.is_readable).map(|(key, _)| key);
+        let photos = objects.filter(|(key, object)| object.is_readable && key != HISTORY_KEY);
+        let keys = photos.map(|(key, _)| key);
         let newest = keys.max_by_key(|key| key.rsplit('-').next().map(str::to_owned));
         newest.unwrap_or_else(|| self.upload_object(bucket))
     }
@@ -53,8 +70,7 @@ impl Story {
     /// Returns its key.
     pub fn upload_object(&mut self, bucket: &BucketName) -> String {
         let key = self.invent_name(&format!("{}photo", PREFIXES[self.serial % PREFIXES.len()]));
-        let bytes = self.draw_bytes();
-        self.node.send_ok("PUT", bucket.main_alias(), &key, &bytes);
+        self.put_new_content(&bucket, &key);
         key
     }
 
@@ -70,8 +86,34 @@ impl Story {
     pub fn overwrite_object(&mut self) {
         let bucket = self.pick_bucket();
         let key = self.pick_object(&bucket);
-        let bytes = self.draw_bytes();
-        self.node.send_ok("PUT", bucket.main_alias(), &key, &bytes);
+        self.put_new_content(&bucket, &key);
+    }
+
+    pub fn encrypt_bucket(&mut self) {
+        let bucket = self.pick_bucket();
+        for key in self.node.read_objects(&bucket).keys() {
+            self.put_new_content(&bucket, key);
+        }
+    }
+
+    /// Afterwards, more than three quarters of the versions are not current.
+    pub fn keep_history(&mut self) {
+        let bucket = self.pick_bucket();
+        self.node.send_ok("PUT", bucket.main_alias(), "?versioning=", VERSIONING.as_bytes());
+        let versions = self.node.list_versions(bucket.main_alias());
+        let current = versions.iter().filter(|version| version.is_current).count();
+        for _ in versions.len()..4 * (current + 2) {
+            self.put_new_content(&bucket, HISTORY_KEY);
+        }
+    }
+
+    pub fn purge_versions(&mut self) {
+        let bucket = self.pick_bucket();
+        self.put_new_content(&bucket, HISTORY_KEY);
+        let bucket = bucket.main_alias();
+        for version in self.node.list_versions(bucket).iter().filter(|it| !it.is_current) {
+            self.node.delete_version(bucket, &version.key, &version.id);
+        }
     }
 
     pub fn delete_object(&mut self) {
@@ -86,7 +128,7 @@ impl Story {
         let old = self.pick_object(&bucket);
         let new = self.invent_name(&format!("{RENAMED_PREFIX}photo"));
         let bucket = bucket.main_alias();
-        let bytes = self.node.send_ok("GET", bucket, &old, b"");
+        let bytes = self.node.send_ok("GET", bucket, &old, b"").body;
         self.node.send_ok("PUT", bucket, &new, &bytes);
         self.node.send_ok("DELETE", bucket, &old, b"");
     }
@@ -199,8 +241,49 @@ impl Story {
                 self.node.send_ok("DELETE", bucket.main_alias(), key, b"");
             }
         }
-        self.node.run_command(&["node", "confirm", "loss"]);
+        self.node.keep_unfinished_buckets();
+        self.node.confirm_warning("loss");
         self.has_unconfirmed_loss = false;
+        self.needs_adoption |= self.may_be_rolled_back;
+    }
+
+    pub fn note_time(&mut self) {
+        // No command can tell which runs precede a time from a wrong clock.
+        self.correct_clock();
+        let time = self.node.format_time();
+        self.log.add(format!("noted {time}"));
+        self.noted_time = Some((time, self.history.upload_numbers.len()));
+    }
+
+    pub fn save_image(&mut self) {
+        // The story need not remember which doubts the image has.
+        self.end_doubt();
+        let image = tempfile::tempdir().expect("a folder");
+        self.node.stop_daemon();
+        copy_folder("-a", &self.node.site.daemon.dir().join("."), image.path());
+        self.node.start_again();
+        self.image = Some(image);
+    }
+
+    /// Returns false if there is no backup yet.
+    pub fn copy_backup(&mut self) -> bool {
+        if !fs::exists(self.disk.locate_backup()).expect("a path") {
+            return false;
+        }
+        let disk = Disk::create();
+        copy_folder("-r", &self.disk.locate_backup(), &disk.locate_backup());
+        self.disk = disk;
+        // The path is part of the report's name.
+        self.model.forget_report();
+        true
+    }
+
+    /// Returns false if the store has no report.
+    pub fn forget_report(&mut self) -> bool {
+        let Some(report) = self.node.find_report(&self.format_backup_path()) else { return false };
+        self.node.run_command(&["backup", "forget", report["name"].as_str().expect("a name")]);
+        self.model.forget_report();
+        true
     }
 
     pub fn correct_clock(&mut self) {

@@ -4,12 +4,14 @@
 use std::{fs, path::Path};
 
 use mews_core::{checksum::Algorithm, domain::digest};
+use serde_json::Value;
 
 use super::{
-    checks::{Property, Survey},
+    chapters::{self, Chapter},
+    checks::Property,
     owner::RENAMED_PREFIX,
-    seeds::{self, Chapter},
     story::Story,
+    survey::Survey,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,13 +34,28 @@ pub enum Fault {
     StopsAtDamage,
     /// A backup takes the work of a lifecycle rule for an accident.
     IgnoresLifecycleRules,
+    /// A backup takes the objects that a rolled-back store lacks for deleted.
+    FollowsRollback,
+    /// A run prints a command for the run after the right one.
+    NamesLaterRun,
+    /// A restore as of a time takes a run that had only begun by then.
+    GoesByStartOfRun,
 }
 
-/// Hides the lifecycle rules in the file of a run, and gives the file its new checksum.
-fn hide_lifecycle_rules(path: &Path) {
+fn hide_lifecycle_rules(content: &str) -> String {
+    content.replace("\"lifecycle\":", "\"hidden\":")
+}
+
+fn end_run_at_its_start(content: &str) -> String {
+    let run: Value = serde_json::from_str(&format!("{content}}}")).expect("JSON");
+    content.replace(&run["finished"].to_string(), &run["started"].to_string())
+}
+
+/// Edits the file of a run, and gives the file its new checksum.
+fn edit_run_file(path: &Path, edit: fn(&str) -> String) {
     let line = fs::read_to_string(path).expect("a run");
     let (content, _) = line.rsplit_once(",\"crc32\"").expect("a checksum");
-    let content = content.replace("\"lifecycle\":", "\"hidden\":");
+    let content = edit(content);
     let checksum =
         hex::encode(digest::compute_checksum(Algorithm::Crc32, content.as_bytes()).value);
     fs::write(path, format!("{content},\"crc32\":\"{checksum}\"}}\n")).expect("a file");
@@ -49,6 +66,11 @@ impl Story {
     pub fn plant_fault(&self, args: &mut Vec<String>, before: &Survey) {
         let Some(fault) = self.fault else { return };
         let is_backup = args[0] == "backup";
+        let edit_runs = |edit| {
+            for (_, file) in before.files.list_run_files(".json") {
+                edit_run_file(&self.disk.locate_backup().join(file), edit);
+            }
+        };
         let mut add = |option: &str, value: Option<String>| {
             args.push(option.to_owned());
             args.extend(value);
@@ -64,10 +86,13 @@ impl Story {
                 }
             }
             (Fault::TrustsClock, true) => self.node.confirm_clock(),
-            (Fault::RevertsSettings, false) => add("--overwrite", None),
+            (Fault::RevertsSettings, false) => {
+                add("--overwrite", None);
+                add("--allow-access", None);
+            }
             (Fault::RevivesSecrets, false) => {
                 let files = before.files.list_run_files(".keys.json");
-                let backup = self.locate_backup();
+                let backup = self.disk.locate_backup();
                 for (_, later) in &files[1..] {
                     fs::copy(backup.join(files[0].1), backup.join(later)).expect("a copy");
                 }
@@ -82,54 +107,59 @@ impl Story {
                 }
             }
             (Fault::StopsAtDamage, false) if !self.damages.is_empty() => add("--diff", None),
-            (Fault::IgnoresLifecycleRules, true) => {
-                for (_, file) in before.files.list_run_files(".json") {
-                    hide_lifecycle_rules(&self.locate_backup().join(file));
-                }
+            (Fault::IgnoresLifecycleRules, true) => edit_runs(hide_lifecycle_rules),
+            (Fault::FollowsRollback, true) if self.may_be_rolled_back => add("--adopt", None),
+            (Fault::NamesLaterRun, false) => {
+                let run = args.iter_mut().skip_while(|it| *it != "--at").nth(1).expect("a run");
+                *run = (run.parse::<u64>().expect("a number") + 1).to_string();
             }
+            (Fault::GoesByStartOfRun, false) => edit_runs(end_run_at_its_start),
             _ => {}
         }
     }
 }
 
-/// The last step of the chapter must violate the property, and no earlier one any.
-fn assert_found(fault: Fault, chapter: Chapter, property: Property) {
+/// The first violation in the chapter must be of this property. Without a fault, it has none.
+fn assert_found(fault: Fault, chapter: &Chapter, property: Property) {
     let mut story = Story::begin(1, Some(fault));
-    let (last, earlier) = chapter.split_last().expect("a step");
-    for step in earlier {
-        story.play_step(*step).expect("no violation before the last step");
-    }
-    let found = story.play_step(*last).expect_err("the fault is found");
+    let played = chapter.list_steps().into_iter().try_for_each(|step| story.play_step(step));
+    let found = played.expect_err("the fault is found");
     assert_eq!(found.property, property, "{fault:?}: {}", found.text);
 }
 
 #[test]
 #[ignore = "slow"]
 fn planted_expiry_of_last_copies_is_found() {
-    assert_found(Fault::ExpiresUnasked, seeds::EMPTIED_BUCKET, Property::KeepsLastCopies);
-    assert_found(Fault::TrustsClock, seeds::WRONG_CLOCK, Property::KeepsLastCopies);
+    assert_found(Fault::ExpiresUnasked, &chapters::EMPTIED_BUCKET, Property::KeepsLastCopies);
+    assert_found(Fault::TrustsClock, &chapters::WRONG_CLOCK, Property::KeepsLastCopies);
+    assert_found(Fault::FollowsRollback, &chapters::ROLLED_BACK_STORE, Property::KeepsLastCopies);
 }
 
 #[test]
 #[ignore = "slow"]
 fn planted_gain_of_access_is_found() {
-    assert_found(Fault::RevertsSettings, seeds::UNPUBLISHED_BUCKET, Property::GivesNoAccess);
-    assert_found(Fault::RevertsSettings, seeds::WITHDRAWN_KEY, Property::GivesNoAccess);
-    assert_found(Fault::RevivesSecrets, seeds::ROTATED_SECRET, Property::GivesNoAccess);
+    assert_found(Fault::RevertsSettings, &chapters::UNPUBLISHED_BUCKET, Property::GivesNoAccess);
+    assert_found(Fault::RevertsSettings, &chapters::WITHDRAWN_KEY, Property::GivesNoAccess);
+    assert_found(Fault::RevertsSettings, &chapters::STOLEN_KEY, Property::GivesNoAccess);
+    assert_found(Fault::RevivesSecrets, &chapters::ROTATED_SECRET, Property::GivesNoAccess);
 }
 
 #[test]
 #[ignore = "slow"]
 fn planted_success_without_proof_is_found() {
-    assert_found(Fault::ListsOnce, seeds::RENAMED_OBJECT, Property::SuccessIsProof);
-    assert_found(Fault::SkipsLostObjects, seeds::LOST_AFTER_BACKUP, Property::SuccessIsProof);
+    assert_found(Fault::ListsOnce, &chapters::RENAMED_OBJECT, Property::SuccessIsProof);
+    assert_found(Fault::SkipsLostObjects, &chapters::LOST_AFTER_BACKUP, Property::SuccessIsProof);
 }
 
 #[test]
 #[ignore = "slow"]
 fn planted_stop_at_a_bad_item_is_found() {
-    assert_found(Fault::StopsAtLostObject, seeds::LOST_BEFORE_BACKUP, Property::BadItemCostsItself);
-    assert_found(Fault::StopsAtDamage, seeds::ROTTEN_FILE, Property::BadItemCostsItself);
+    assert_found(
+        Fault::StopsAtLostObject,
+        &chapters::LOST_BEFORE_BACKUP,
+        Property::BadItemCostsItself,
+    );
+    assert_found(Fault::StopsAtDamage, &chapters::ROTTEN_FILE, Property::BadItemCostsItself);
 }
 
 #[test]
@@ -139,4 +169,18 @@ fn planted_question_about_a_lifecycle_rule_is_found() {
     let found = story.play_ordinary_days().expect_err("the fault is found");
     assert_eq!(found.property, Property::AsksOnlyAboutAccidents, "{}", found.text);
     assert!(found.text.contains("cache"), "{}", found.text);
+}
+
+#[test]
+#[ignore = "slow"]
+fn planted_command_for_the_wrong_run_is_found() {
+    assert_found(Fault::NamesLaterRun, &chapters::STRANDED_BUCKET, Property::PrintedCommandWorks);
+    assert_found(Fault::NamesLaterRun, &chapters::PURGED_HISTORY, Property::PrintedCommandWorks);
+}
+
+#[test]
+#[ignore = "slow"]
+fn planted_return_of_later_contents_is_found() {
+    let chapter = &chapters::ATTACK_DURING_RUN;
+    assert_found(Fault::GoesByStartOfRun, chapter, Property::ReturnsNothingLater);
 }

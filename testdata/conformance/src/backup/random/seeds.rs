@@ -1,133 +1,185 @@
-//! Deals stories from seeds: chapters in a random order, with further actions between their steps.
+//! Deals stories from seeds: a few chapters, with further steps between theirs.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+    thread,
+};
 
 use super::{
-    Dice, read_chosen_seeds,
+    Dice,
+    access::Mandate,
+    chapters::{CHAPTERS, Chapter, EMPTIED_BUCKET, FULL_DISK, KILLED_RUN, LONG_JUMP, SHORT_JUMP},
+    read_chosen_seeds,
     story::{
-        Action::{self, *},
-        BUCKETS, Event, Part, Scope,
+        Action::*,
+        BUCKETS, Event, Scope,
         Step::{self, *},
-        Story,
+        Story, Twist,
     },
 };
 
-/// Long enough for the node to notice, but a backup could take it for the pause of a daily timer.
-const SHORT_JUMP: Action = JumpClock(30);
-const LONG_JUMP: Action = JumpClock(365 * 24);
+const CHAPTERS_PER_STORY: usize = 2;
 
-/// Steps that put a property at stake.
-pub type Chapter = &'static [Step];
+/// A *round* is a range of seeds that begins at a multiple of this number. It has each chapter.
+const STORIES_PER_ROUND: usize = CHAPTERS.len().div_ceil(CHAPTERS_PER_STORY);
 
-pub const EMPTIED_BUCKET: Chapter = &[BackUp, Act(Empty), BackUp, Act(PassDay), BackUp];
-pub const WRONG_CLOCK: Chapter = &[BackUp, Act(Delete), BackUp, Act(SHORT_JUMP), BackUp];
-pub const UNPUBLISHED_BUCKET: Chapter =
-    &[Act(Publish), BackUp, Act(Unpublish), Act(RenameBucket), Restore(Scope::Buckets)];
-pub const WITHDRAWN_KEY: Chapter = &[Act(Grant), BackUp, Act(Withdraw), Restore(Scope::Buckets)];
-pub const ROTATED_SECRET: Chapter =
-    &[BackUp, Act(Rotate), BackUp, Act(LoseStore), Restore(Scope::BucketsAndKeys)];
-pub const RENAMED_OBJECT: Chapter = &[BackUpDuring(&[RenameObject])];
-pub const LOST_AFTER_BACKUP: Chapter = &[BackUp, Act(LoseObject), Restore(Scope::Buckets)];
-pub const LOST_BEFORE_BACKUP: Chapter = &[Act(LoseObject), BackUp];
-pub const ROTTEN_FILE: Chapter =
-    &[BackUp, Act(Damage(Part::Content)), Act(LoseStore), Restore(Scope::BucketsAndKeys)];
-
-const CHAPTERS: [Chapter; 20] = [
-    EMPTIED_BUCKET,
-    WRONG_CLOCK,
-    UNPUBLISHED_BUCKET,
-    WITHDRAWN_KEY,
-    ROTATED_SECRET,
-    RENAMED_OBJECT,
-    LOST_AFTER_BACKUP,
-    LOST_BEFORE_BACKUP,
-    ROTTEN_FILE,
-    &[BackUp, Act(Overwrite), BackUp, Act(LoseJournal), Act(PassDay), BackUp, Act(EndDoubt)],
-    &[BackUp, Act(DeleteBucket), BackUp, Restore(Scope::EarlierRun)],
-    &[BackUp, Act(Empty), Act(Publish), Restore(Scope::Prefix), Restore(Scope::WrongPath)],
-    &[BackUp, Act(Damage(Part::Catalog)), Verify, Act(Empty), Restore(Scope::Buckets)],
-    &[BackUp, Act(Damage(Part::Run)), Act(LoseStore), Restore(Scope::Buckets)],
-    &[BackUp, Act(Damage(Part::Keys)), Act(LoseStore), Restore(Scope::BucketsAndKeys)],
-    &[BackUp, Act(Empty), BackUp, Act(Damage(Part::Identity)), Act(PassDay), BackUp],
-    &[Act(RenameObject), BackUp, BackUpDuring(&[Empty, LONG_JUMP]), Act(PassDay), BackUpAndAgree],
-    &[
-        Act(Publish),
-        BackUpDuring(&[Unpublish, Withdraw, Rotate, RenameBucket]),
-        Restore(Scope::BucketsAndKeys),
-    ],
-    &[BackUpDuring(&[LoseObject, Upload, Overwrite, Delete, Publish]), Restore(Scope::Buckets)],
-    &[BackUp, BackUpDuring(&[Damage(Part::Content), DeleteBucket]), Verify],
-];
+/// A story often waits, as for a node to notice its clock.
+const STORIES_PER_CORE: usize = 3;
 
 /// They may precede any step.
-const SURPRISES: [Action; 16] = [
-    Upload,
-    Overwrite,
-    Delete,
-    RenameObject,
-    RenameBucket,
-    Empty,
-    Publish,
-    Unpublish,
-    Grant,
-    Withdraw,
-    Rotate,
-    EndDoubt,
-    PassDay,
-    SHORT_JUMP,
-    LONG_JUMP,
-    LoseObject,
+const SURPRISES: &[Step] = &[
+    Act(Upload),
+    Act(Overwrite),
+    Act(Delete),
+    Act(RenameObject),
+    Act(RenameBucket),
+    Act(Empty),
+    Act(Publish),
+    Act(Unpublish),
+    Act(Grant),
+    Act(Withdraw),
+    Act(Rotate),
+    Act(EndDoubt),
+    Act(PassDay),
+    Act(SHORT_JUMP),
+    Act(LONG_JUMP),
+    Act(LoseObject),
+    Act(Purge),
+    Act(ReuseName),
+    Act(CopyFolder),
+    KILLED_RUN,
+    KILLED_RUN,
+    FULL_DISK,
+    KillRestore(Scope::Buckets),
+    Restore(Scope::Overwrite),
 ];
 
-/// A story has every second chapter, so two seeds in a row have all.
-fn play_seed(seed: u64) -> BTreeSet<Event> {
-    println!("seed {seed}");
+fn play_steps(name: &str, story: &mut Story, steps: &[Step]) {
+    for step in steps {
+        if let Err(violation) = story.play_step(*step) {
+            panic!("{name}: {:?}: {}", violation.property, violation.text);
+        }
+    }
+}
+
+/// Plays a story for each input, several at a time, and fails with all that have failed.
+fn play_all<T: Sync>(inputs: &[T], play: impl Fn(&T) -> Story + Sync) -> BTreeSet<Event> {
+    let next = AtomicUsize::new(0);
+    let (events, failures) = (Mutex::new(BTreeSet::new()), Mutex::new(Vec::new()));
+    let play_rest = || {
+        while let Some(input) = inputs.get(next.fetch_add(1, Ordering::Relaxed)) {
+            match catch_unwind(AssertUnwindSafe(|| play(input).events)) {
+                Ok(found) => events.lock().unwrap().extend(found),
+                Err(panic) => {
+                    let text = panic.downcast::<String>().map_or("a panic".to_owned(), |it| *it);
+                    failures.lock().unwrap().push(text);
+                }
+            }
+        }
+    };
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| {
+        for _ in 0..cores * STORIES_PER_CORE {
+            scope.spawn(play_rest);
+        }
+    });
+    let failures = failures.into_inner().unwrap();
+    let (failed, all) = (failures.len(), inputs.len());
+    assert!(failures.is_empty(), "{failed} of {all} stories fail:\n{}", failures.join("\n"));
+    events.into_inner().unwrap()
+}
+
+/// Each round shuffles the chapters anew, and deals them to its seeds.
+fn deal_chapters(seed: u64) -> Vec<&'static Chapter> {
+    let (round, place) = (seed / STORIES_PER_ROUND as u64, seed as usize % STORIES_PER_ROUND);
+    let mut dice = Dice(round);
+    let mut deck: Vec<_> = CHAPTERS.iter().collect();
+    for last in (1..deck.len()).rev() {
+        deck.swap(last, dice.roll(last + 1));
+    }
+    deck.into_iter().cycle().skip(place * CHAPTERS_PER_STORY).take(CHAPTERS_PER_STORY).collect()
+}
+
+fn play_seed(seed: u64) -> Story {
+    let name = format!("seed {seed}");
     let mut dice = Dice(!seed);
-    let mut chapters: Vec<_> = CHAPTERS.into_iter().skip(seed as usize % 2).step_by(2).collect();
     let mut story = Story::begin(seed, None);
     story.varies_moments = true;
-    while !chapters.is_empty() {
+    for chapter in deal_chapters(seed) {
+        story.log.add(format!("== {name}: {}", chapter.name));
         story.focus = dice.roll(BUCKETS + 1);
         // Otherwise, few commands could succeed, and nothing could expire.
         let mut steps = Vec::from_iter((dice.roll(4) > 0).then_some(Act(EndDoubt)));
         steps.push(Act(Upload));
-        for step in chapters.swap_remove(dice.roll(chapters.len())) {
+        steps.extend((dice.roll(10) == 0).then_some(Act(KeepHistory)));
+        for step in chapter.list_steps() {
             if dice.roll(4) == 0 {
-                steps.push(Act(SURPRISES[dice.roll(SURPRISES.len())]));
+                steps.push(SURPRISES[dice.roll(SURPRISES.len())]);
             }
-            steps.push(*step);
+            steps.push(step);
         }
-        for step in steps {
-            if let Err(violation) = story.play_step(step) {
-                panic!("seed {seed}: {:?}: {}", violation.property, violation.text);
-            }
-        }
+        play_steps(&name, &mut story, &steps);
     }
-    story.events
+    play_steps(&name, &mut story, &[RestoreAsPrinted]);
+    story
 }
 
-/// Each action of each chapter, and both success and failure of the commands.
+/// Without these, a backup that expires nothing and a restore that gives no access would pass.
 fn list_expected_events() -> BTreeSet<Event> {
-    let mut events = BTreeSet::new();
-    for step in CHAPTERS.into_iter().flatten() {
-        match step {
-            Act(action) => events.extend([Event::Between(*action)]),
-            BackUpDuring(actions) => events.extend(actions.iter().copied().map(Event::During)),
-            BackUp | BackUpAndAgree => events.extend([0, 1].map(Event::BackupExit)),
-            Restore(_) => events.extend([0, 1].map(Event::RestoreExit)),
-            Verify => {}
+    let mut events = BTreeSet::from([
+        Event::Agreement,
+        Event::Expiry,
+        Event::FullDisk,
+        Event::RefusedExport,
+        Event::PrintedRestore,
+        Event::Access(Mandate::NewStore),
+        Event::Access(Mandate::Consent),
+    ]);
+    for code in [Some(0), Some(1), None] {
+        events.extend([Event::BackupExit(code), Event::RestoreExit(code)]);
+    }
+    for step in CHAPTERS.iter().flat_map(Chapter::list_steps) {
+        if let Act(action) = step {
+            events.insert(Event::Between(action));
+        } else if let BackUpDuring(actions) = step {
+            events.extend(actions.iter().copied().map(Event::During));
         }
     }
     events
 }
 
+/// Without surprises, each kill and each action meets its command at the worst moment.
+#[test]
+#[ignore = "slow"]
+fn each_chapter_holds_by_itself() {
+    let events = play_all(CHAPTERS, |chapter| {
+        let mut story = Story::begin(1, None);
+        story.log.add(format!("== {}", chapter.name));
+        play_steps(chapter.name, &mut story, &chapter.list_steps());
+        story
+    });
+    let lacking: Vec<_> = list_expected_events().difference(&events).copied().collect();
+    assert!(lacking.is_empty(), "no chapter has {lacking:?}");
+}
+
 #[test]
 #[ignore = "slow"]
 fn backup_and_restore_hold_against_an_owner_and_a_world() {
-    let chosen = read_chosen_seeds();
-    let events: BTreeSet<_> = chosen.clone().unwrap_or(1..3).flat_map(play_seed).collect();
-    let lacking: Vec<_> = list_expected_events().difference(&events).copied().collect();
-    assert!(chosen.is_some() || lacking.is_empty(), "no seed has {lacking:?}");
+    let seeds = read_chosen_seeds().unwrap_or(0..STORIES_PER_ROUND as u64);
+    play_all(&Vec::from_iter(seeds), |seed| play_seed(*seed));
+}
+
+#[test]
+fn each_round_of_seeds_has_every_chapter() {
+    for first in [0, 7 * STORIES_PER_ROUND as u64] {
+        let dealt = (first..).take(STORIES_PER_ROUND).flat_map(deal_chapters);
+        assert_eq!(dealt.map(|it| it.name).collect::<BTreeSet<_>>().len(), CHAPTERS.len());
+    }
 }
 
 /// Otherwise, a backup that never expires anything would pass.
@@ -135,8 +187,8 @@ fn backup_and_restore_hold_against_an_owner_and_a_world() {
 #[ignore = "slow"]
 fn emptied_bucket_expires_once_the_owner_has_agreed() {
     let mut story = Story::begin(1, None);
-    for step in [EMPTIED_BUCKET, &[BackUpAndAgree, Act(PassDay), BackUp]].concat() {
-        story.play_step(step).expect("no violation");
-    }
+    let mut steps = EMPTIED_BUCKET.list_steps();
+    steps.extend([BackUpWith(Twist::Agreement), Act(PassDay), BackUp]);
+    play_steps(EMPTIED_BUCKET.name, &mut story, &steps);
     assert!(story.events.is_superset(&[Event::Agreement, Event::Expiry].into()));
 }

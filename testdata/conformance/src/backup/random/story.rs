@@ -1,15 +1,28 @@
 //! A story: the steps of an owner, a world and the commands, and the state that they share.
 
-use std::{collections::BTreeSet, fs, path::PathBuf};
+use std::{collections::BTreeSet, thread};
 
 use tempfile::TempDir;
 
 use super::{
-    Dice, checks::Violation, clock::Clock, model::Model, node::Node, planted::Fault, world::Damage,
+    Dice,
+    access::Mandate,
+    checks::Violation,
+    clock::Clock,
+    commands::Interference,
+    disk::Disk,
+    model::{History, Model},
+    node::Node,
+    planted::Fault,
+    world::Damage,
 };
 
 /// The store has at least so many buckets whenever somebody acts.
 pub const BUCKETS: usize = 2;
+
+/// The owner's usual `--keep`. It is short, because a backup does not count long pauses between its
+/// runs.
+const KEEP_HOURS: u64 = 24;
 
 /// An action on a bucket takes the one in focus, and one on an object takes the newest there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,15 +40,39 @@ pub enum Action {
     Grant,
     Withdraw,
     Rotate,
-    /// Corrects the clock, deletes the lost objects, and confirms a reported loss.
+    /// Enables versioning, and gives one key most of the bucket's versions.
+    KeepHistory,
+    /// Remembers the present time, for a restore.
+    NoteTime,
+    /// Copies the stopped node's directory.
+    SaveImage,
+    /// Moves the backup to another disk and path, with `cp -r`.
+    CopyFolder,
+    /// `mews backup forget`.
+    ForgetReport,
+    /// Corrects the clock, deletes the lost objects, gives up unfinished restores, and accepts a
+    /// reported loss or a rollback.
     EndDoubt,
     // The world's.
+    /// Overwrites all objects.
+    Encrypt,
+    /// Overwrites the history's key, and deletes all versions that are not current.
+    Purge,
+    /// Adds a lifecycle rule that is due for all objects within two days.
+    AddRule,
+    RemoveRule,
+    /// The bucket is deleted, and the stranger creates one of the same name.
+    ReuseName,
     PassDay,
     /// Ahead, by so many hours.
     JumpClock(u64),
     LoseObject,
     LoseJournal,
     LoseStore,
+    /// The saved image replaces the node's directory.
+    RollBack,
+    /// A run fails, because the disk of the backup is not mounted.
+    MissDisk,
     Damage(Part),
 }
 
@@ -43,6 +80,8 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     Content,
+    /// The current version of a key that has older ones.
+    HeadOfHistory,
     Catalog,
     Run,
     Keys,
@@ -54,12 +93,30 @@ pub enum Part {
 pub enum Scope {
     Buckets,
     BucketsAndKeys,
+    /// `--keys --allow-access`.
+    Access,
+    /// `--keys --overwrite`.
+    Overwrite,
     /// One prefix of one bucket.
     Prefix,
     /// The run before the last one.
     EarlierRun,
+    /// The manual's command after an attack, with the noted time.
+    NotedTime,
     /// One bucket, but with the path of the disk instead of the backup.
     WrongPath,
+}
+
+/// What is special about a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Twist {
+    /// It has a new object to copy, and is killed.
+    Kill,
+    FullDisk,
+    /// The owner agrees to a deletion that the last run has asked about.
+    Agreement,
+    /// `--turns-over`.
+    Turnover,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,10 +125,14 @@ pub enum Step {
     BackUp,
     /// A run with a new object to copy. The actions occur between two of its requests.
     BackUpDuring(&'static [Action]),
-    /// A run in which the owner agrees to what has vanished from one bucket.
-    BackUpAndAgree,
+    BackUpWith(Twist),
+    Export,
     Verify,
     Restore(Scope),
+    KillRestore(Scope),
+    /// A command that a run has printed with its question.
+    RestoreAsPrinted,
+    RestoreEachRun,
 }
 
 /// Something that has taken effect.
@@ -82,33 +143,70 @@ pub enum Event {
     Agreement,
     /// A last copy has left the backup.
     Expiry,
-    /// A backup or a restore has ended with this exit code.
-    BackupExit(i32),
-    RestoreExit(i32),
+    FullDisk,
+    RefusedExport,
+    /// A printed command has brought back what it should.
+    PrintedRestore,
+    /// A restore has given somebody access.
+    Access(Mandate),
+    /// A backup or a restore has ended with this exit code, or was killed.
+    BackupExit(Option<i32>),
+    RestoreExit(Option<i32>),
+}
+
+/// The steps and outputs so far. Stories run side by side, so only a failed one prints them.
+#[derive(Default)]
+pub struct Log(Vec<String>);
+
+impl Log {
+    pub fn add(&mut self, text: String) {
+        self.0.push(text);
+    }
+}
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            println!("{}\n", self.0.join("\n"));
+        }
+    }
 }
 
 pub struct Story {
     pub node: Node,
-    /// It has the backup, and a private file beside that.
-    pub disk: TempDir,
+    pub disk: Disk,
     _clock_dir: TempDir,
+    /// A copy of the node's directory.
+    pub image: Option<TempDir>,
     pub dice: Dice,
     pub model: Model,
+    pub history: History,
     pub fault: Option<Fault>,
     pub events: BTreeSet<Event>,
+    pub log: Log,
     /// Selects a bucket.
     pub focus: usize,
-    /// Whether actions during a run may precede any request, and not only the transfer of the new
-    /// object.
+    /// Whether actions, kills and a full disk may meet a command at any step, and not only during
+    /// the transfer of an object.
     pub varies_moments: bool,
     /// The number in the last new name.
     pub serial: usize,
     /// The true time, in hours since the beginning.
     pub hour: u64,
+    pub keep_hours: u64,
+    /// A time, and the number of uploads before it.
+    pub noted_time: Option<(String, usize)>,
     pub is_clock_wrong: bool,
     pub has_unconfirmed_loss: bool,
+    /// Whether this store has ever lost an object.
+    pub has_lost_object: bool,
+    /// Whether no run has succeeded since a rollback.
+    pub may_be_rolled_back: bool,
+    /// That of the restores which have left the present marks.
+    pub unfinished_mandate: Mandate,
     pub damages: Vec<Damage>,
-    /// Whether the next run needs `--repair` and `--adopt`, as the manual advises.
+    /// Whether the next run needs the options of a first run, `--repair` and `--adopt`.
+    pub needs_options: bool,
     pub needs_repair: bool,
     pub needs_adoption: bool,
 }
@@ -117,23 +215,30 @@ impl Story {
     /// Begins with filled buckets that a guest may read, and without a backup.
     pub fn begin(seed: u64, fault: Option<Fault>) -> Self {
         let clock_dir = tempfile::tempdir().expect("a folder");
-        let disk = tempfile::tempdir().expect("a folder");
-        fs::write(disk.path().join("taxes.pdf"), "private").expect("a file");
         let mut story = Self {
             node: Node::start(Clock::build(clock_dir.path())),
-            disk,
+            disk: Disk::create(),
             _clock_dir: clock_dir,
+            image: None,
             dice: Dice(seed),
             model: Model::default(),
+            history: History::default(),
             fault,
             events: BTreeSet::new(),
+            log: Log::default(),
             focus: 0,
             varies_moments: false,
             serial: 0,
             hour: 0,
+            keep_hours: KEEP_HOURS,
+            noted_time: None,
             is_clock_wrong: false,
             has_unconfirmed_loss: false,
+            has_lost_object: false,
+            may_be_rolled_back: false,
+            unfinished_mandate: Mandate::None,
             damages: Vec::new(),
+            needs_options: true,
             needs_repair: false,
             needs_adoption: false,
         };
@@ -145,13 +250,9 @@ impl Story {
         story
     }
 
-    pub fn locate_backup(&self) -> PathBuf {
-        self.disk.path().join("mews")
-    }
-
     /// Each command is followed by the checks.
     pub fn play_step(&mut self, step: Step) -> Result<(), Violation> {
-        println!("hour {}, bucket {}: {step:?}", self.hour, self.focus);
+        self.log.add(format!("hour {}, bucket {}: {step:?}", self.hour, self.focus));
         match step {
             Step::Act(action) => {
                 if self.perform_action(action) {
@@ -159,11 +260,15 @@ impl Story {
                 }
                 Ok(())
             }
-            Step::BackUp => self.run_backup(&[], None),
-            Step::BackUpDuring(actions) => self.run_backup(actions, None),
-            Step::BackUpAndAgree => self.run_backup(&[], self.model.held.values().next().cloned()),
+            Step::BackUp => self.run_backup(&[], &Interference::default()),
+            Step::BackUpDuring(actions) => self.run_backup_during(actions),
+            Step::BackUpWith(twist) => self.run_backup_with(twist),
+            Step::Export => self.run_export(),
             Step::Verify => self.run_verify(),
             Step::Restore(scope) => self.run_restore(scope),
+            Step::KillRestore(scope) => self.run_killed_restore(scope),
+            Step::RestoreAsPrinted => self.run_printed_restore(),
+            Step::RestoreEachRun => self.run_restore_of_each_run(),
         }
     }
 
@@ -182,12 +287,24 @@ impl Story {
             Action::Grant => self.grant_access(),
             Action::Withdraw => self.withdraw_access(),
             Action::Rotate => self.rotate_secret(),
+            Action::KeepHistory => self.keep_history(),
+            Action::NoteTime => self.note_time(),
+            Action::SaveImage => self.save_image(),
+            Action::CopyFolder => return self.copy_backup(),
+            Action::ForgetReport => return self.forget_report(),
             Action::EndDoubt => self.end_doubt(),
+            Action::Encrypt => self.encrypt_bucket(),
+            Action::Purge => self.purge_versions(),
+            Action::AddRule => self.add_lifecycle_rule(),
+            Action::RemoveRule => self.remove_lifecycle_rule(),
+            Action::ReuseName => self.reuse_name(),
             Action::PassDay => self.pass_day(),
             Action::JumpClock(hours) => self.jump_clock(hours),
             Action::LoseObject => self.lose_object(),
             Action::LoseJournal => self.lose_journal(),
             Action::LoseStore => self.lose_store(),
+            Action::RollBack => return self.roll_back(),
+            Action::MissDisk => self.miss_disk(),
             Action::Damage(part) => return self.damage_file(part),
         }
         true
