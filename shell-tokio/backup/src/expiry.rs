@@ -14,6 +14,10 @@
 //! deleted, and each old run lists those buckets as expired. A bucket that a restore has not
 //! finished keeps all its runs in the same way, because the restore may be of any of them.
 //!
+//! The last run that has listed a bucket to its end also stays. An interrupted run has seen only a
+//! part of a deletion, which may be too small for a question. After ransomware has filled the disk,
+//! the originals would otherwise expire part by part.
+//!
 //! The order is: update or delete the files of the runs, delete the contents, and delete their
 //! lines in the catalog. So no run offers an object that is gone, and the next run finishes an
 //! interrupted expiry.
@@ -25,7 +29,7 @@ use std::{
     time::Duration,
 };
 
-use mews_base::time::Timestamp;
+use mews_base::{shell::quote, time::Timestamp};
 
 use crate::{
     catalog::{self, Catalog, Segment},
@@ -45,7 +49,7 @@ use crate::{
 struct Cutoffs {
     /// The oldest run that `--keep` demands.
     by_age: u64,
-    /// For each bucket with an open question, the oldest run that has its vanished objects.
+    /// For each bucket that needs older runs, as for an open question, the oldest of them.
     awaited: BTreeMap<String, u64>,
 }
 
@@ -69,7 +73,7 @@ struct ExpiryFacts {
     is_store_doubtful: bool,
     /// The oldest run that `--keep` demands. `None` if no run is older than `--keep`.
     oldest_by_age: Option<u64>,
-    /// For each bucket with an open question, the oldest run that has its vanished objects. `None`
+    /// For each bucket that needs older runs, as for an open question, the oldest of them. `None`
     /// if these buckets are unknown, as when a catalog cannot be read.
     awaited: Option<BTreeMap<String, u64>>,
 }
@@ -156,15 +160,26 @@ fn gather_facts(
         awaited: None,
     };
     // The search for open questions reads all catalogs, which is wasted if no run is old enough.
-    if facts.oldest_by_age.is_none() {
-        return Ok(facts);
-    }
-    let deletions = deletion::list_open_deletions(folder, identity, &KeptRuns::read(folder)?)?;
+    let Some(oldest_by_age) = facts.oldest_by_age else { return Ok(facts) };
+    let kept = KeptRuns::read(folder)?;
+    let deletions = deletion::list_open_deletions(folder, identity, &kept)?;
     if let Some(error) = deletions.unreadable {
         report.doubt.get_or_insert(error.to_string());
-    } else {
-        let awaited = deletions.found.into_iter().map(|open| (open.shown.bucket, open.first_run));
-        facts.awaited = Some(awaited.collect());
+        return Ok(facts);
+    }
+    let awaited = deletions.found.into_iter().map(|open| (open.shown.bucket, open.first_run));
+    let awaited = facts.awaited.insert(awaited.collect());
+    for (bucket, run) in kept.list_outdated_listings() {
+        let turns_over = identity.consents.get(bucket).is_some_and(|it| it.turns_over);
+        let oldest = awaited.get(bucket).map_or(oldest_by_age, |first| oldest_by_age.min(*first));
+        if run < oldest && !turns_over {
+            awaited.insert(bucket.clone(), run);
+            report.notes.push(format!(
+                "The bucket {bucket} has not expired beyond run {run}, because no later run has \
+                 seen all its objects. If its deletions are routine, add --turns-over {}.",
+                quote(bucket)
+            ));
+        }
     }
     Ok(facts)
 }

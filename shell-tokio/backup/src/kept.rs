@@ -31,6 +31,8 @@ pub struct KeptRuns {
     lifecycles: BTreeMap<String, Vec<LifecyclePeriod>>,
     /// For each bucket, the runs that have listed it to its end.
     full_listings: BTreeMap<String, BTreeSet<u64>>,
+    /// The buckets that the last run has not listed to their end.
+    unlisted: Vec<String>,
     /// When each run has ended, by its number. If the end is unknown, the start stands in for it.
     pub end_times: BTreeMap<u64, Timestamp>,
 }
@@ -46,9 +48,12 @@ impl KeptRuns {
             for state in run.expired_buckets {
                 kept.last_expired.insert(state.folder, run.number);
             }
+            kept.unlisted.clear();
             for mut state in run.buckets {
                 if state.objects.is_some() {
                     kept.full_listings.entry(state.folder.clone()).or_default().insert(run.number);
+                } else {
+                    kept.unlisted.push(state.folder.clone());
                 }
                 let since = state.lifecycle_since.as_deref().map(parse_time);
                 let document = state.bucket.settings.remove("lifecycle");
@@ -72,6 +77,13 @@ impl KeptRuns {
     /// The runs that have listed a bucket to its end.
     pub fn list_full_listings(&self, bucket: &str) -> BTreeSet<u64> {
         self.full_listings.get(bucket).cloned().unwrap_or_default()
+    }
+
+    /// The buckets that the last run has not listed to their end, each with the last run that has.
+    pub fn list_outdated_listings(&self) -> impl Iterator<Item = (&String, u64)> {
+        self.unlisted
+            .iter()
+            .filter_map(|bucket| Some((bucket, *self.full_listings.get(bucket)?.last()?)))
     }
 
     /// The lifecycle configurations that the runs have stored for a bucket, the oldest first.

@@ -453,3 +453,25 @@ fn unreadable_run_stops_the_expiry_and_fails_the_run_after_its_copies() {
     fs::remove_file(&file).unwrap();
     assert!(bench.back_up_daily("a=1 b=2", 1).expired.runs > 0);
 }
+
+#[test]
+fn runs_that_end_early_let_no_part_of_a_large_deletion_expire() {
+    // Each listing fails after the first of twelve overwritten objects.
+    let cut_short = build_store("p0=ciphertext unlistable=x");
+    for (answers, kept) in [(vec![], true), (vec![Answer::TurnsOver("files".to_owned())], false)] {
+        let photos: String = (1..12).map(|at| format!(" z{at}=content{at}")).collect();
+        let mut bench = Bench::begin_short_backup(&format!("p0=original {photos}"));
+        let mut report = RunReport::default();
+        for _ in 0..5 {
+            bench.day += 1;
+            let options = RunOptions { answers: answers.clone(), ..bench.options() };
+            report = bench.run_with(&cut_short, options);
+        }
+        assert_eq!(bench.count_version_files(), usize::from(kept));
+        assert_eq!(report.notes.iter().any(|note| note.contains("beyond run 1")), kept);
+
+        let encrypted = format!("p0=ciphertext {}", photos.replace("content", "ciphertext"));
+        let questions = bench.back_up_daily(&encrypted, 1).deletions;
+        assert_eq!(questions.first().map(|it| it.restore_run), kept.then_some(1));
+    }
+}
