@@ -224,12 +224,15 @@ struct VersionPages<'a> {
     /// Where the next page begins: empty for the first page, and `None` if there is no further
     /// page.
     after: Option<String>,
+    /// Whether the listing has failed because the bucket no longer exists.
+    is_bucket_gone: bool,
 }
 
 impl<'a> VersionPages<'a> {
     fn new(client: &'a Client, bucket: &'a BucketRecord, prefix: &'a str) -> Self {
         let page = Vec::new().into_iter().peekable();
-        Self { client, bucket, prefix, page, damaged: VecDeque::new(), after: Some(String::new()) }
+        let (damaged, after) = (VecDeque::new(), Some(String::new()));
+        Self { client, bucket, prefix, page, damaged, after, is_bucket_gone: false }
     }
 
     /// The versions of the next key, the oldest first. `None` at the end of the listing.
@@ -260,9 +263,9 @@ impl<'a> VersionPages<'a> {
         let after = self.after.take().unwrap_or_default();
         let query = [("bucketId", &*self.bucket.id), ("prefix", self.prefix), ("after", &after)];
         let query: Vec<_> = query.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-        let page = fetch_versions(self.client, &query);
-        let page: api::ListObjectRecordsResponse =
-            page.map_err(|failure| failure.to_string())?.ok_or("it was deleted during the run")?;
+        let page = fetch_versions(self.client, &query).map_err(|failure| failure.to_string())?;
+        self.is_bucket_gone = page.is_none();
+        let page = page.ok_or("it was deleted during the run")?;
         self.page = page.versions.into_iter().peekable();
         self.damaged.extend(page.damaged);
         self.after = page.next;
@@ -345,12 +348,15 @@ impl ObjectReader for ClusterReader<'_> {
     ) -> Result<Vec<ObjectRecord>, String> {
         // The listing uses the key as its prefix. If the key exists, it sorts before all longer
         // keys, and so comes first.
-        match VersionPages::new(self.source.client, bucket, key).read_key() {
+        let mut pages = VersionPages::new(self.source.client, bucket, key);
+        match pages.read_key() {
             Ok(Some(versions)) if versions[0].key == key => Ok(versions),
             Err(ListError::DamagedKey(damaged)) if damaged == key => {
                 Err("its record in the store is damaged".to_owned())
             }
             Ok(_) | Err(ListError::DamagedKey(_)) => Ok(Vec::new()),
+            // An error would end the whole run. The bucket's next listing reports its deletion.
+            Err(ListError::Failed(_)) if pages.is_bucket_gone => Ok(Vec::new()),
             Err(ListError::Failed(reason)) => Err(reason),
         }
     }
