@@ -114,9 +114,12 @@ pub fn plan_buckets(
     for old in previous {
         if let Some(new) = plan.states.iter_mut().find(|state| state.folder == old.folder) {
             let may_lack_objects = coverage == Coverage::AfterLoss || is_unfinished(new);
-            if may_lack_objects && is_equally_public(&old.bucket, &new.bucket) {
+            let keeps_objects = may_lack_objects || coverage == Coverage::Partial;
+            let has_same_readers = is_equally_public(&old.bucket, &new.bucket)
+                && !is_taken_by_stranger(&old.bucket, &new.bucket);
+            if may_lack_objects && has_same_readers {
                 plan.keeping_vanished_keys.insert(old.folder);
-            } else if may_lack_objects {
+            } else if keeps_objects && !has_same_readers {
                 plan.selected.remove(&old.folder);
                 plan.left_out.push(old.folder.clone());
                 *new = old;
@@ -169,6 +172,18 @@ fn is_equally_public(one: &BucketRecord, other: &BucketRecord) -> bool {
     };
     one.public_prefixes == other.public_prefixes
         && BucketSetting::list_access_documents().all(is_equal)
+}
+
+/// Whether `new` has only the name of `old`, and was created by a key that had no permission on
+/// `old`. A restore of a run with both the old objects and the new permissions would give that key
+/// the objects.
+pub fn is_taken_by_stranger(old: &BucketRecord, new: &BucketRecord) -> bool {
+    let Some(key) = new.creator.as_ref().map(|creator| &creator.access_key_id) else {
+        return false;
+    };
+    new.id != old.id
+        && old.creator.as_ref().is_none_or(|creator| creator.access_key_id != *key)
+        && !old.grants.iter().any(|grant| grant.access_key_id == *key && grant.read)
 }
 
 /// Marks the objects of all buckets that are not in `kept` as deleted, and removes each such bucket

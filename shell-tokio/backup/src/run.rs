@@ -224,8 +224,14 @@ fn note_unfinished_restores(
              `mews fix`."
         ));
     }
-    // The store does not know of its rollback, so `mews fix` has nothing to say about it.
-    let advice = if report.rollback_advice.is_some() { "" } else { "; see `mews fix`" };
+    let advice = if report.coverage == Coverage::Partial {
+        "; export it into a new folder"
+    } else if report.rollback_advice.is_some() {
+        // The store does not know of its rollback, so `mews fix` has nothing to say about it.
+        ""
+    } else {
+        "; see `mews fix`"
+    };
     for bucket in left_out {
         report.omissions.add(format!(
             "bucket {bucket}: not copied, because it may lack objects of the backup, and its \

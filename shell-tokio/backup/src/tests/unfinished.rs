@@ -1,4 +1,6 @@
-//! Runs while a restore into the store has not finished.
+//! Runs while a restore into the store has not finished, or the store may lack objects otherwise.
+
+use mews_admin_api::api::BucketCreator;
 
 use super::*;
 
@@ -50,4 +52,25 @@ fn an_unfinished_bucket_with_other_access_is_left_out() {
     assert_eq!(bench.read_state(report.run), parse_objects("a=1"));
     let run = Folder::open_for_reading(&bench.dir).unwrap().read_run(report.run).unwrap();
     assert_eq!(run.buckets[0].bucket.public_prefixes, None);
+}
+
+#[test]
+fn kept_objects_get_no_readers_from_a_later_bucket() {
+    let publish: fn(&mut BucketRecord) = |bucket| bucket.public_prefixes = Some(Vec::new());
+    let reuse_name: fn(&mut BucketRecord) = |bucket| {
+        bucket.id = "2".to_owned();
+        let key = "stranger".to_owned();
+        bucket.creator = Some(BucketCreator { access_key_id: key.clone(), name: key });
+    };
+    for coverage in [Coverage::Partial, Coverage::AfterLoss] {
+        for edit in [publish, reuse_name] {
+            let bench = Bench::begin_short_backup("private=1");
+            let mut options = RunOptions { coverage, ..bench.options() };
+            edit(&mut options.buckets[0]);
+            let report = bench.run_with(&MemoryStore::default(), options);
+            assert_eq!(report.omissions.count, 1, "{coverage:?}");
+            let run = Folder::open_for_reading(&bench.dir).unwrap().read_run(report.run).unwrap();
+            assert_eq!(run.buckets[0].bucket, bench.options().buckets[0], "{coverage:?}");
+        }
+    }
 }
