@@ -9,7 +9,7 @@ use std::rc::Rc;
 use mews_admin_api::api::{
     BucketRecord, GrantRecord, ListBucketRecordsResponse, PrefixGrantRecord,
 };
-use mews_backup::{BucketState, Folder, RunRecord};
+use mews_backup::{BucketState, Folder, RunRecord, is_taken_by_stranger};
 use mews_base::{plural::format_count, shell::quote};
 
 use super::{
@@ -154,6 +154,7 @@ impl RunReader<'_> {
         }
         if self.exclude.excludes_bucket(&bucket.name(), &bucket.list_pattern_names())
             || !self.admit_target(state, &bucket, &mut inventory.notes)
+            || !self.admit_objects(state, &mut inventory.notes)?
         {
             return Ok(false);
         }
@@ -166,6 +167,35 @@ impl RunReader<'_> {
                 .append(format_args!("bucket {}", bucket.name()), &self.note_state(state, &files));
         }
         inventory.buckets.push(bucket);
+        Ok(true)
+    }
+
+    /// Returns whether the objects in the folder of a bucket may go into that bucket. If not, the
+    /// notes get the reason. After another key has reused a name, the folder has the objects of the
+    /// former bucket until a run has fully listed the new one.
+    fn admit_objects(&self, state: &BucketState, notes: &mut Notes) -> Result<bool, Failure> {
+        if state.objects.is_some() || self.args.to.is_some() || self.args.lost {
+            return Ok(true);
+        }
+        let cluster_id = self.folder.find_cluster_id(&self.run.record);
+        for run in read_earlier_runs(self.folder, self.run.record.number)?.flatten() {
+            let same = run.buckets.iter().find(|other| other.folder == state.folder);
+            // Another store has other creators, such as its first key for `default`.
+            let Some(same) = same.filter(|_| self.folder.find_cluster_id(&run) == cluster_id)
+            else {
+                break;
+            };
+            if is_taken_by_stranger(&same.bucket, &state.bucket) {
+                notes.report_omission(format!(
+                    "bucket {}: not restored, because another key has reused this name, and this \
+                     run still has objects of the former bucket. Restore it with --bucket and --to",
+                    state.folder
+                ));
+                return Ok(false);
+            } else if same.objects.is_some() {
+                break;
+            }
+        }
         Ok(true)
     }
 

@@ -52,6 +52,7 @@ mod tests;
 mod verify;
 mod walk;
 
+pub use buckets::is_taken_by_stranger;
 pub use catalog::{Catalog, CatalogReader};
 pub use content::{ContentFacts, ContentVerifier};
 pub use context::Operator;
