@@ -299,9 +299,9 @@ pub fn check_seed(seed: u64, disk: &std::path::Path) {
     assert_restores(&export, &[], &last, dice);
 }
 
-/// The seeds of `MEWS_BACKUP_SEEDS=FIRST..END`.
+/// The seeds of `BACKUP_SEEDS=FIRST..END`.
 fn read_chosen_seeds() -> Option<Range<u64>> {
-    let seeds = std::env::var("MEWS_BACKUP_SEEDS").ok()?;
+    let seeds = std::env::var("BACKUP_SEEDS").ok()?;
     let (first, end) = seeds.split_once("..").expect("FIRST..END");
     Some(first.parse().expect("a number")..end.parse().expect("a number"))
 }
