@@ -70,7 +70,7 @@ impl Story {
     /// Returns its key.
     pub fn upload_object(&mut self, bucket: &BucketName) -> String {
         let key = self.invent_name(&format!("{}photo", PREFIXES[self.serial % PREFIXES.len()]));
-        self.put_new_content(&bucket, &key);
+        self.put_new_content(bucket, &key);
         key
     }
 

@@ -74,10 +74,10 @@ fn play_all<T: Sync>(inputs: &[T], play: impl Fn(&T) -> Story + Sync) -> BTreeSe
     let play_rest = || {
         while let Some(input) = inputs.get(next.fetch_add(1, Ordering::Relaxed)) {
             match catch_unwind(AssertUnwindSafe(|| play(input).events)) {
-                Ok(found) => events.lock().unwrap().extend(found),
+                Ok(found) => events.lock().expect("no story panics with the lock").extend(found),
                 Err(panic) => {
                     let text = panic.downcast::<String>().map_or("a panic".to_owned(), |it| *it);
-                    failures.lock().unwrap().push(text);
+                    failures.lock().expect("no story panics with the lock").push(text);
                 }
             }
         }
@@ -88,10 +88,10 @@ fn play_all<T: Sync>(inputs: &[T], play: impl Fn(&T) -> Story + Sync) -> BTreeSe
             scope.spawn(play_rest);
         }
     });
-    let failures = failures.into_inner().unwrap();
+    let failures = failures.into_inner().expect("no story panics with the lock");
     let (failed, all) = (failures.len(), inputs.len());
     assert!(failures.is_empty(), "{failed} of {all} stories fail:\n{}", failures.join("\n"));
-    events.into_inner().unwrap()
+    events.into_inner().expect("no story panics with the lock")
 }
 
 /// Each round shuffles the chapters anew, and deals them to its seeds.
