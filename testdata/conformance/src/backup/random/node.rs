@@ -168,6 +168,17 @@ impl Node {
 
     /// Gives up each unfinished restore, which would hold up `--adopt` and the expiry.
     pub fn keep_unfinished_buckets(&self) {
+        // A restore that was killed before it had named its new bucket leaves nothing to keep, and
+        // `mews fix` says to delete that bucket.
+        for bucket in self.fetch_bucket_records()["buckets"].as_array().expect("a list") {
+            let aliases = bucket["globalAliases"].as_array().expect("a list");
+            let is_mark =
+                |alias: &Value| alias.as_str().is_some_and(|it| it.starts_with(MARK_PREFIX));
+            if !aliases.is_empty() && aliases.iter().all(is_mark) {
+                let id = bucket["id"].as_str().expect("an ID");
+                self.run_command(&["bucket", "delete", id, "--yes"]);
+            }
+        }
         wait_until("the end of all marks", || {
             if !has_marks(&self.fetch_bucket_records()) {
                 return true;
