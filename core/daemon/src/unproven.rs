@@ -89,9 +89,10 @@ impl<C> UnprovenConnections<C> {
         Self { total_max: connections - margin, proven_max: connections - 2 * margin, ..self }
     }
 
-    /// Adds a connection. Returns its ID and, at the limit, the connection to close. That one is
-    /// from the largest group, so each network keeps its share, however many connections another
-    /// one opens. `stall_time` is the time for which a client has kept the node waiting.
+    /// Adds a connection. Returns its ID and, at the limit, the connection to close. On a full
+    /// port, that is a stalled connection of the tenant with the most. Otherwise it is from the
+    /// largest group, so each network keeps its share, however many connections another one opens.
+    /// `stall_time` is the time for which a client has kept the node waiting.
     pub fn add(
         &mut self,
         from: IpAddr,
@@ -102,9 +103,16 @@ impl<C> UnprovenConnections<C> {
         let network = Subnet::from(from);
         self.next_id += 1;
         self.insert_unproven(id, Connection { network, group: Group::Network(network), handle });
-        let crowded =
-            self.open.len() > self.max || self.open.len() + self.proven.len() > self.total_max;
-        (id, if crowded { self.evict_from_largest_group(stall_time) } else { None })
+        let closed = if self.open.len() > self.max {
+            // Closing a proven connection would leave too many unproven ones.
+            self.evict_from_largest_group(stall_time)
+        } else if self.open.len() + self.proven.len() > self.total_max {
+            self.evict_stalled_of_largest_tenant(&stall_time)
+                .or_else(|| self.evict_from_largest_group(stall_time))
+        } else {
+            None
+        };
+        (id, closed)
     }
 
     /// Call it before [`Self::add`], for a port with so many `places`. Once three quarters are
@@ -175,6 +183,35 @@ impl<C> UnprovenConnections<C> {
             self.groups.remove(&connection.group);
         }
         Some(connection)
+    }
+
+    /// Removes the longest-stalled connection of the tenants with the most connections, unless it
+    /// may just be slow. Groups alone would not find it: the connections beyond the shares of many
+    /// tenants form groups that are smaller than that of one newcomer.
+    fn evict_stalled_of_largest_tenant(
+        &mut self,
+        stall_time: impl Fn(&C) -> Duration,
+    ) -> Option<C> {
+        let mut counts = self.groups.clone();
+        counts.retain(|group, _| matches!(group, Group::Tenant(_)));
+        for (tenant, share) in &self.shares {
+            *counts.entry(Group::Tenant(*tenant)).or_default() += share.len();
+        }
+        let most = counts.values().max()?;
+        let all = self.open.iter().chain(self.shares.values().flatten());
+        let of_largest = all.filter(|(_, connection)| counts.get(&connection.group) == Some(most));
+        let (time, id, group) =
+            of_largest.map(|(id, each)| (stall_time(&each.handle), *id, each.group)).max()?;
+        if time < SILENCE_MIN {
+            return None;
+        }
+        let closed = self.remove(id);
+        // A freed place stays with its tenant, whose oldest unproven connection takes it.
+        let oldest = self.open.iter().find(|(_, connection)| connection.group == group);
+        if let (Some((&oldest, _)), Group::Tenant(tenant)) = (oldest, group) {
+            self.prove(oldest, tenant);
+        }
+        closed
     }
 
     /// Leaves one unproven connection fewer, and returns the connection to close.
@@ -291,6 +328,47 @@ mod tests {
             assert_ne!(port.serve_visitor(network, 20), Some(500));
             assert_ne!(port.connect(network, 0).1, Some(500));
         }
+    }
+
+    /// Fills a port with these connections: the key of each, and its seconds of stall.
+    fn fill_with_keys(connections: impl Iterator<Item = (u8, u64)>) -> Port {
+        let mut port = Port(UnprovenConnections::new(32).with_shares(64));
+        for (key, seconds) in connections {
+            let (id, closed) = port.connect(1, seconds);
+            assert_eq!(closed, None);
+            port.0.prove(id, Tenant::of(&key.to_string()));
+        }
+        port
+    }
+
+    #[test]
+    fn idle_pools_of_many_keys_yield_to_the_parallel_connections_of_a_newcomer() {
+        let mut port = fill_with_keys((0..56).map(|number| (number % 8, 10 + u64::from(number))));
+        let closed = [0; 10].map(|seconds| port.connect(200, seconds).1);
+        assert_eq!(closed, [65, 64, 63, 62, 61, 60, 59, 58, 57, 56].map(Some));
+    }
+
+    #[test]
+    fn only_the_key_with_the_most_connections_loses_one_for_a_stall_of_ten_seconds() {
+        // The key 0 has the first 14 connections, and each other key has 7.
+        let close_first = |stall_of_largest: u64| {
+            let stall = |number| match number {
+                0 => stall_of_largest,
+                14 => 500,
+                _ => 1,
+            };
+            let key = |number: u8| if number < 14 { 0 } else { number / 7 };
+            let mut port = fill_with_keys((0..56).map(|number| (key(number), stall(number))));
+            port.connect(200, 0).1
+        };
+        assert_eq!([10, 9].map(close_first), [Some(10), Some(1)]);
+    }
+
+    #[test]
+    fn silent_newcomers_beyond_their_limit_displace_only_each_other() {
+        let mut port = fill_with_keys((0..24).map(|_| (0, 60)));
+        let closed: Vec<u64> = (0..40).filter_map(|_| port.connect(200, 0).1).collect();
+        assert_eq!(closed, [0; 8]);
     }
 
     #[test]
