@@ -16,6 +16,9 @@ use mews_http::decode::BodyError;
 use mews_s3::error::S3Error;
 use mews_store::StoreError;
 
+/// Bounds the client's input in a message, and leaves room for the explanations of a layout.
+const MESSAGE_BYTES_MAX: usize = 4096;
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct AdminError {
@@ -28,7 +31,8 @@ pub struct AdminError {
 
 impl AdminError {
     pub fn new(status: u16, code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { status, code, message: message.into(), refusal: None, outcome: Outcome::Unchanged }
+        let message = mews_base::text::shorten(message.into(), MESSAGE_BYTES_MAX);
+        Self { status, code, message, refusal: None, outcome: Outcome::Unchanged }
     }
 
     /// Decides whether `call`, which has just failed with this error, may have changed something.

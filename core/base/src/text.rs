@@ -1,4 +1,4 @@
-//! Text files as editors and shells save them.
+//! Text from outside: files as editors and shells save them, and input that a message quotes.
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which `>` of Windows PowerShell writes. Removes
 /// the mark, and those of UTF-8 files that were joined with `cat`.
@@ -18,9 +18,28 @@ pub fn normalize(bytes: &[u8]) -> Vec<u8> {
     decode(bytes).map_or_else(|_| bytes.to_vec(), String::into_bytes)
 }
 
+/// Cuts a text to at most `bytes_max` bytes, including an ellipsis. A cut text gets a new
+/// allocation, so it does not keep the memory of the long one.
+pub fn shorten(text: String, bytes_max: usize) -> String {
+    const ELLIPSIS: &str = "...";
+    if text.len() <= bytes_max {
+        return text;
+    }
+    let end = text.floor_char_boundary(bytes_max.saturating_sub(ELLIPSIS.len()));
+    [&text[..end], ELLIPSIS].concat()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_text_is_cut_between_characters_and_frees_its_memory() {
+        assert_eq!(shorten("éééé".to_owned(), 8), "éééé");
+        let cut = shorten("é".repeat(1000), 8);
+        assert_eq!(cut, "éé...");
+        assert!(cut.capacity() < 100);
+    }
 
     #[test]
     fn byte_order_marks_select_the_encoding_and_are_removed() {

@@ -3,6 +3,7 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html>
 
 use bytes::Bytes;
+use mews_base::text;
 use mews_cluster::effect::{ClientGone, PeerError};
 use mews_domain::{bucket::name::InvalidName, object::ObjectError};
 use mews_http::decode::BodyError;
@@ -173,6 +174,17 @@ const RECONNECT_PAUSE_SECS: u32 = 5;
 
 const TOO_FEW_NODES: &str = "Too few nodes with this data are available. Please try again.";
 
+/// The limit of each text of an error. The store's own messages are shorter.
+const TEXT_BYTES_MAX: usize = 600;
+
+/// Bounds a text that may quote a client's input. No memory limit counts error responses, which a
+/// node keeps until their clients read them. Only the beginning stays, because the end could show a
+/// signature without the parameter name by which the trace recognises and hides it.
+pub(crate) fn limit_text(text: impl Into<String>) -> String {
+    text::shorten(text.into(), TEXT_BYTES_MAX)
+}
+
+/// Its constructors bound each text, so callers may quote any input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct S3Error {
     pub code: Code,
@@ -197,7 +209,7 @@ impl S3Error {
         }
         Self {
             code,
-            message: message.into(),
+            message: limit_text(message),
             headers,
             details: Vec::new(),
             cause: None,
@@ -246,14 +258,14 @@ impl S3Error {
 
     #[must_use]
     pub fn detail(mut self, name: &'static str, value: impl Into<String>) -> Self {
-        self.details.push((name, value.into()));
+        self.details.push((name, limit_text(value)));
         self
     }
 
     /// `name` is in lower case.
     #[must_use]
     pub fn header(mut self, name: &str, value: impl Into<String>) -> Self {
-        self.headers.push((name.to_owned(), value.into()));
+        self.headers.push((name.to_owned(), limit_text(value)));
         self
     }
 
@@ -285,7 +297,9 @@ impl S3Error {
         text.push_str("<Error>");
         let details = self.details.iter().map(|(name, value)| (*name, value.as_str()));
         let fixed = [("Code", self.code.name()), ("Message", &self.message)];
-        let ends = [("Resource", resource), ("RequestId", request_id), ("HostId", host_id)];
+        let resource = limit_text(resource);
+        let ends =
+            [("Resource", resource.as_str()), ("RequestId", request_id), ("HostId", host_id)];
         for (name, value) in fixed.into_iter().chain(details).chain(ends) {
             xml::push_element_lossy(&mut text, name, value);
         }

@@ -83,3 +83,11 @@ fn buckets_of_a_key_are_limited_and_deleted_ones_do_not_count() {
     assert_eq!(host.send(Req::new("DELETE", "/bucket")).outcome(), "204");
     assert_eq!(host.send(Req::put("/another", "")).outcome(), "200");
 }
+
+#[test]
+fn error_does_not_repeat_a_long_value_of_the_body() {
+    let change = json!({ "allow": "x".repeat(20_000) });
+    let reply = Host::new().admin_with_headers("CreateKey", &change, &[]);
+    assert_eq!(reply.status, 400);
+    assert!(reply.body.len() < 5000, "the error has {} bytes", reply.body.len());
+}

@@ -18,6 +18,7 @@ mod isolation;
 mod lifecycle;
 mod list;
 mod lock;
+mod long_input;
 mod multipart;
 mod notification;
 mod policy;

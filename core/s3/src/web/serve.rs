@@ -16,7 +16,7 @@ use super::{
 use crate::{
     call::{Body, Response},
     cors::{self, CorsRequest},
-    error::{Code, S3Error},
+    error::{Code, S3Error, limit_text},
     refusal::{Refusal, cors::trace_blocked_response},
     serve::answer::{log_error, send_response},
 };
@@ -184,7 +184,7 @@ fn no_such_website(host: &str) -> S3Error {
 pub(super) fn error_page(error: &S3Error, note: Option<&str>, visit: &RequestLog) -> Response {
     let status = error.code.status();
     let message = if error.code == Code::NoSuchKey {
-        format!("{} does not exist.", visit.path)
+        format!("{} does not exist.", limit_text(&visit.path))
     } else {
         error.message.clone()
     };
