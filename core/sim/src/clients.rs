@@ -94,7 +94,7 @@ pub struct PendingRequest {
     pub may_break: bool,
     /// The store may be temporarily unable to serve it.
     pub may_get_503: bool,
-    /// The keys that a listing may show as empty objects, because no sound row could be reached.
+    /// The keys that a listing may show with one byte, because no sound row could be reached.
     placeholders: BTreeSet<String>,
 }
 

@@ -299,7 +299,7 @@ fn listing_fails_if_only_a_stale_copy_could_replace_a_damaged_row() {
 }
 
 #[test]
-fn listing_shows_no_empty_object_while_a_connected_replica_may_have_the_row() {
+fn listing_shows_no_placeholder_while_a_connected_replica_may_have_the_row() {
     let mut cluster = Cluster::replicated(3);
     cluster.set_down(&[1]);
     put_object(&mut cluster, 0, "key", "new");
@@ -308,7 +308,19 @@ fn listing_shows_no_empty_object_while_a_connected_replica_may_have_the_row() {
     assert_eq!(cluster.send(0, Req::get("/bucket")).status, 503);
     assert_eq!(cluster.send(0, Req::get("/bucket?prefix=other")).status, 200);
     cluster.set_down(&[2]);
-    assert_eq!(cluster.send(0, Req::get("/bucket")).elements("Size"), ["0"]);
+    assert_eq!(cluster.send(0, Req::get("/bucket")).elements("Size"), ["1"]);
     cluster.set_down(&[]);
     assert_eq!(cluster.send(0, Req::get("/bucket")).elements("Size"), ["3"]);
+}
+
+#[test]
+fn damaged_object_is_listed_with_one_byte_and_an_empty_one_with_none() {
+    let mut cluster = Cluster::replicated(1);
+    put_object(&mut cluster, 0, "damaged", "contents");
+    damage_first_replica(&mut cluster);
+    put_object(&mut cluster, 0, "empty", "");
+    for target in ["/bucket", "/bucket?list-type=2", "/bucket?versions"] {
+        assert_eq!(cluster.send(0, Req::get(target)).elements("Size"), ["1", "0"], "{target}");
+    }
+    assert_eq!(cluster.send(0, Req::get("/bucket/damaged")).status, 500);
 }

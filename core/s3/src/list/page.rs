@@ -3,7 +3,7 @@
 
 use std::{borrow::Cow, fmt::Write};
 
-use mews_base::{checksum::ChecksumKind, date};
+use mews_base::{checksum::ChecksumKind, date, id::VersionId};
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::index::{self, ListKind};
 use mews_store::{
@@ -180,6 +180,12 @@ pub(crate) fn format_entries(
     Ok(contents)
 }
 
+/// The `Size` of an entry. The placeholder of a damaged row, which has no version, gets one byte:
+/// some clients take an empty object from the listing alone, and would never see the failing GET.
+pub(super) fn choose_listed_size(version: VersionId, size: u64) -> u64 {
+    if version == VersionId::default() { 1 } else { size }
+}
+
 /// Appends the `Contents` of an object. `owner` is an element or nothing.
 fn push_contents(
     text: &mut String,
@@ -212,7 +218,8 @@ fn push_contents(
         text.extend(["<ChecksumType>", scope.name(), "</ChecksumType>"]);
     }
     text.push_str("<Size>");
-    write!(text, "{}", object.size).expect("memory does not fail");
+    write!(text, "{}", choose_listed_size(object.version, object.size))
+        .expect("memory does not fail");
     text.push_str("</Size>");
     text.push_str(owner);
     text.push_str("<StorageClass>");

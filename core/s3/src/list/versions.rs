@@ -134,7 +134,7 @@ fn version_element(
         is_latest,
         last_modified: date::to_iso8601(date::round_to_second(row.last_modified())),
         etag: meta.map(|meta| format!("\"{}\"", meta.etag)),
-        size: meta.map(|meta| meta.size),
+        size: meta.map(|meta| page::choose_listed_size(row.version, meta.size)),
         owner: owner.cloned(),
         checksum_algorithm: checksum.map(|checksum| checksum.algorithm.name()),
         checksum_type: checksum.map(|checksum| checksum.scope.name()),

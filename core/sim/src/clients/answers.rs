@@ -408,7 +408,7 @@ impl Clients {
         for key in &keys {
             let folder = folders.iter().find(|folder| key.starts_with(**folder));
             let entry = match (listed.get(key.as_str()), folder) {
-                (Some(Some(0)), _) | (None, Some(_)) if pending.placeholders.contains(key) => {
+                (Some(Some(1)), _) | (None, Some(_)) if pending.placeholders.contains(key) => {
                     continue;
                 }
                 (Some(len), _) => len.map_or(ListingEntry::Present, ListingEntry::ExactLen),
