@@ -14,6 +14,7 @@ use crate::{
     call::{OwnerXml, Response, S3Call},
     error::S3Error,
     list::token,
+    request::addressing,
     xml,
 };
 
@@ -60,6 +61,8 @@ pub async fn list_buckets(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
         Some(_) | None => list_accessible(cx, call).await?,
     };
     buckets.sort();
+    let names = buckets.iter().map(|(name, _)| name.as_str());
+    addressing::check_list_buckets(&call.request, &cx.view().config, names)?;
     buckets.retain(|(name, _)| {
         name.starts_with(prefix) && after.as_ref().is_none_or(|after| name.as_bytes() > &after[..])
     });

@@ -11,7 +11,7 @@ use mews_domain::{
     },
     site::bucket_of_host,
 };
-use mews_http::{RequestHead, host};
+use mews_http::RequestHead;
 use mews_store::{Table, table::access::AccessKeyRow};
 
 use super::Refusal;
@@ -19,7 +19,7 @@ use crate::{
     access::KEY_ID_MAX,
     auth,
     error::{Code, S3Error},
-    request::Request,
+    request::{Request, addressing},
 };
 
 /// Each possible name of a bucket in a host takes a read, and anybody can send a host.
@@ -85,18 +85,16 @@ async fn check_addressing(
     error: &S3Error,
 ) -> Result<Option<Refusal>, PeerError> {
     let config = &cx.view().config;
-    let host = host::normalize_name(&String::from_utf8_lossy(head.get("host").unwrap_or_default()));
+    let host = addressing::read_host(head);
     if let Some(bucket) = bucket_of_host(&host, config) {
         if error.code == Code::NoSuchBucket {
             return Ok(Some(Refusal::HostTakenAsBucket { host, bucket }));
         }
         return Ok(None);
     }
-    let public = config.public_url.as_deref().and_then(host::parse_authority);
-    let is_endpoint = !host::is_domain(&host)
-        || config.root_domain.as_deref() == Some(&host)
-        || public.is_some_and(|public| host::normalize_name(public) == host);
-    if is_endpoint || !error.refusal.as_deref().is_none_or(may_follow_from_addressing) {
+    if addressing::is_endpoint(&host, config)
+        || !error.refusal.as_deref().is_none_or(may_follow_from_addressing)
+    {
         return Ok(None);
     }
     for (end, _) in host.match_indices('.').take(BUCKET_LABELS_MAX) {

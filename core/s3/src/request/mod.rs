@@ -2,6 +2,7 @@
 //! nothing that depends on the client.
 
 pub mod acl;
+pub(crate) mod addressing;
 pub mod copy_source;
 pub(crate) mod form;
 pub mod lock;

@@ -180,6 +180,41 @@ fn wrong_addressing_style_names_the_root_domain_and_gets_no_grant() {
 }
 
 #[test]
+fn virtual_hosted_listing_is_refused_instead_of_looking_empty() {
+    let mut store = Store::with_grant("--read");
+    for query in ["prefix=in/", "prefix=", "delimiter=/", "marker=a", "encoding-type=url"] {
+        let req = app_req("GET", &format!("/?{query}")).host("Bucket.s3.example.org:3900");
+        let traced = store.expect_refusal(req.clone(), "virtual-hosted style");
+        assert_eq!(traced.command(), "root_domain = \"s3.example.org\"");
+        let reply = store.cluster.send(0, req);
+        assert_eq!(reply.outcome(), "400 InvalidRequest");
+        assert!(["root_domain", "public_url"].iter().all(|name| reply.text().contains(name)));
+    }
+}
+
+#[test]
+fn buckets_are_listed_at_a_host_that_only_resembles_one_of_them() {
+    const HOME: &str = "bucket.example.org";
+    let list = |query: &str, host: &str| app_req("GET", &format!("/?{query}")).host(host);
+    // The answer must not reveal the buckets of other keys.
+    Store::new().expect_success(list("prefix=b", HOME));
+    let mut store = Store::with_grant("--read");
+    store.expect_success(app_req("GET", "/").host(HOME));
+    for sign in ["max-buckets=5", "bucket-region=mews", "x-id=ListBuckets"] {
+        store.expect_success(list(&format!("prefix=b&{sign}"), HOME));
+    }
+    for host in ["bucket", "buckets.example.org", "s3.bucket.example.org"] {
+        store.expect_success(list("prefix=b", host));
+    }
+    store.cluster.hosts[0].view_mut().config.public_url = Some(format!("https://{HOME}"));
+    store.expect_success(list("prefix=b", HOME));
+    let config = &mut store.cluster.hosts[0].view_mut().config;
+    config.public_url = None;
+    config.root_domain = Some(HOME.to_owned());
+    store.expect_success(list("prefix=b", HOME));
+}
+
+#[test]
 fn missing_bucket_is_blamed_on_the_host_only_with_evidence() {
     let mut store = Store::new();
     assert_eq!(store.expect_refusal(app_req("GET", "/typo/k"), "does not exist").advice, "");
