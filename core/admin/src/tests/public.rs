@@ -1,6 +1,9 @@
 //! Whether a bucket is public, and how to close it.
 
-use mews_core::testing::{Host, Req};
+use std::time::Duration;
+
+use mews_cluster::job::Job;
+use mews_core::testing::{Host, Req, cluster::Cluster};
 use serde_json::{Value, json};
 
 use super::buckets::get_bucket_id;
@@ -87,4 +90,31 @@ fn public_read_without_prefixes_keeps_the_present_ones() {
         let bucket = update_bucket(&mut host, json!({ "publicRead": change }));
         assert_eq!(bucket["publicRead"], json!({ "enabled": true, "prefixes": prefixes }));
     }
+}
+
+#[test]
+fn node_without_trusted_proxies_soon_reports_a_policy_that_needs_the_address() {
+    let mut cluster = Cluster::replicated(2);
+    let list_reports = |cluster: &mut Cluster, node: usize| {
+        cluster.elapse(Duration::from_mins(1));
+        cluster.run(node, Job::Watch);
+        let problems = cluster.hosts[node].problems.iter();
+        let reports = problems.filter(|problem| problem.code == "unknown-client-address");
+        reports.cloned().collect::<Vec<_>>()
+    };
+    cluster.hosts[0].view_mut().config.trusted_proxies = Some(Vec::new());
+    assert_eq!(list_reports(&mut cluster, 1), []);
+
+    let mut statement = policy_statement("Allow", "s3:GetObject");
+    statement["Condition"] = json!({ "IpAddress": { "aws:SourceIp": "10.0.0.0/8" } });
+    let policy = json!({ "Statement": statement }).to_string();
+    assert_eq!(cluster.send(0, Req::put("/bucket?policy", policy)).status, 204);
+    assert_eq!(list_reports(&mut cluster, 0), []);
+    let reports = list_reports(&mut cluster, 1);
+    let [report] = &reports[..] else { panic!("{reports:?}") };
+    assert!(!report.is_local, "the status of other nodes must name this one");
+    assert!(report.seen.ends_with(": bucket.") && report.advice.contains("trusted_proxies"));
+
+    cluster.hosts[1].view_mut().config.trusted_proxies = Some(Vec::new());
+    assert_eq!(list_reports(&mut cluster, 1), []);
 }

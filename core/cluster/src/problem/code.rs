@@ -383,6 +383,12 @@ codes! {
     BUCKET_POLICY = "bucket-policy": Warning, Soon, Own, Sound,
         meaning: "A bucket policy cannot be read, or has a `Deny` that applies to no access key.",
         way: Outside("Replace the bucket's policy with a PutBucketPolicy request.");
+    UNKNOWN_CLIENT_ADDRESS = "unknown-client-address": Warning, Soon, Own, Sound,
+        meaning: "A bucket policy uses `aws:SourceIp`, but a node lacks `trusted_proxies`. At that \
+            node, such a condition never allows and always denies.",
+        way: Outside("Set `trusted_proxies` in the configuration of {node} to the addresses of its \
+            reverse proxies, which must set `X-Forwarded-For`, or to `[]` if it has none. Then \
+            reload the configuration.");
     WEAK_CONSISTENCY = "weak-consistency": Warning, Never, Own, Sound,
         meaning: "`consistency_mode` allows stale reads or lost writes.",
         way: Outside("Remove the setting once you no longer need it.");

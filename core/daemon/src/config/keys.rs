@@ -224,7 +224,11 @@ pub(super) const TOP_LEVEL: Section = Section {
         ),
         key(
             "trusted_proxies",
-            Described("bucket policies cannot use `aws:SourceIp` and `aws:SecureTransport`"),
+            Described(
+                "this node accepts no bucket policy with `aws:SourceIp` or `aws:SecureTransport`. \
+                 In a policy that another node has accepted, a condition on `aws:SourceIp` never \
+                 allows and always denies",
+            ),
             "[\"127.0.0.1\", \"10.0.0.0/8\"]",
             "Addresses and networks of the reverse proxies in front of this node. \
              `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted only from these. Use \

@@ -135,6 +135,24 @@ impl PolicyCondition {
         &self.key
     }
 
+    /// Whether its key, or a variable in one of its values, passes `predicate`.
+    pub(super) fn refers_to(&self, predicate: impl Fn(&ConditionKey) -> bool) -> bool {
+        let has_variable = |pattern: &Pattern| pattern.has_variable(&predicate);
+        predicate(&self.key)
+            || match &self.matcher {
+                ValueMatcher::Text(values) | ValueMatcher::TextAnyCase(values) => {
+                    values.iter().any(has_variable)
+                }
+                ValueMatcher::Arn(values) => values.iter().flatten().any(has_variable),
+                ValueMatcher::Number(..)
+                | ValueMatcher::Date(..)
+                | ValueMatcher::Bool(_)
+                | ValueMatcher::Binary(_)
+                | ValueMatcher::Address(_)
+                | ValueMatcher::Null(_) => false,
+            }
+    }
+
     /// Whether the condition holds only for senders that its values name, so that a statement with
     /// it is not public.
     #[allow(clippy::wildcard_enum_match_arm, reason = "the others name no sender")]

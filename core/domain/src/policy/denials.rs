@@ -1,10 +1,15 @@
-//! Finds denials that have no effect, because they name no access key of this store.
+//! Finds policies that do not work as written: denials that name no access key of this store, and
+//! conditions on an address that this node does not know.
 
 use std::collections::BTreeSet;
 
 use mews_cluster::{
     effect::PeerError,
-    problem::{self, Problem, Subject, code::BUCKET_POLICY},
+    problem::{
+        self, Problem, Subject,
+        code::{BUCKET_POLICY, UNKNOWN_CLIENT_ADDRESS},
+        join_some,
+    },
     quorum,
     task::Cx,
 };
@@ -72,20 +77,42 @@ pub async fn find_ineffective_deny(
         .map(|name| format!("it denies access to {name}, which matches no access key; {REMEDY}")))
 }
 
-/// Reports each bucket whose policy is unreadable or has an ineffective denial. Reads this node's
-/// copy only.
-pub async fn report_policy_problems(cx: &Cx) {
-    // The status is needed most when the database fails.
-    let problems = list_policy_problems(cx).await.unwrap_or_else(|error| {
-        let seen = format!("Cannot check bucket policies: {error}.");
-        vec![BUCKET_POLICY.report(Subject::Node, seen)]
-    });
-    let problems = problems.into_iter().map(|problem| Problem { is_local: true, ..problem });
-    problem::report(cx, BUCKET_POLICY, problems).await;
+#[derive(Default)]
+struct PolicyFindings {
+    /// The policies that are unreadable or have an ineffective denial.
+    problems: Vec<Problem>,
+    /// The names of the buckets whose policies use `aws:SourceIp`.
+    needing_address: Vec<String>,
 }
 
-async fn list_policy_problems(cx: &Cx) -> Result<Vec<Problem>, PeerError> {
+/// Reports each bucket whose policy is unreadable or has an ineffective denial, and whether this
+/// node lacks `trusted_proxies` for a policy. Reads this node's copy only.
+pub async fn report_policy_problems(cx: &Cx) {
+    // The status is needed most when the database fails.
+    let findings = check_policies(cx).await.unwrap_or_else(|error| {
+        let seen = format!("Cannot check bucket policies: {error}.");
+        let problems = vec![BUCKET_POLICY.report(Subject::Node, seen)];
+        PolicyFindings { problems, ..PolicyFindings::default() }
+    });
+    let PolicyFindings { problems, needing_address } = findings;
+    let problems = problems.into_iter().map(|problem| Problem { is_local: true, ..problem });
+    problem::report(cx, BUCKET_POLICY, problems).await;
+    // Only this node knows its option, so the problem is gossiped.
+    let lacks_address = cx.view().config.trusted_proxies.is_none() && !needing_address.is_empty();
+    let problem = lacks_address.then(|| {
+        let seen = format!(
+            "Without trusted_proxies, this node refuses the requests that depend on aws:SourceIp \
+             in these buckets: {}.",
+            join_some(&needing_address)
+        );
+        UNKNOWN_CLIENT_ADDRESS.report(Subject::Node, seen)
+    });
+    problem::report(cx, UNKNOWN_CLIENT_ADDRESS, problem).await;
+}
+
+async fn check_policies(cx: &Cx) -> Result<PolicyFindings, PeerError> {
     let mut problems = Vec::new();
+    let mut needing_address = Vec::new();
     let mut more = 0;
     let mut pager = Pager::local(cx, Table::Bucket, key::ALL).limit(quorum::FULL_COPY_PAGE);
     while let Some(rows) = pager.next_page().await? {
@@ -93,7 +120,12 @@ async fn list_policy_problems(cx: &Cx) -> Result<Vec<Problem>, PeerError> {
             // The status reports damaged rows by themselves.
             let Ok(row) = table::decode::<BucketRow>(Table::Bucket, value) else { continue };
             let Some(text) = row.policy.value.as_ref().filter(|_| !row.deleted) else { continue };
-            let fault = match BucketPolicy::parse(text, |_| true) {
+            let name = row.global_aliases().next().map_or_else(|| hex::encode(id), str::to_owned);
+            let parsed = BucketPolicy::parse(text, |_| true);
+            if parsed.as_ref().is_ok_and(|policy| policy.refers_to(ConditionKey::is_source_ip)) {
+                needing_address.push(name.clone());
+            }
+            let fault = match parsed {
                 Ok(policy) => find_ineffective_deny(cx, &policy, RowSource::Local).await?,
                 Err(error) => Some(format!("it cannot be read, so it denies everything: {error}")),
             };
@@ -102,7 +134,6 @@ async fn list_policy_problems(cx: &Cx) -> Result<Vec<Problem>, PeerError> {
                 more += 1;
                 continue;
             }
-            let name = row.global_aliases().next().map_or_else(|| hex::encode(id), str::to_owned);
             let seen = format!("Check the policy of bucket {name}: {fault}.");
             let problem = BUCKET_POLICY.report(Subject::Bucket(name), seen);
             problems.push(problem.since(row.policy.at.wall()));
@@ -112,5 +143,5 @@ async fn list_policy_problems(cx: &Cx) -> Result<Vec<Problem>, PeerError> {
         let seen = format!("Further buckets with such a policy: {more}.");
         problems.push(BUCKET_POLICY.report(Subject::Cluster, seen));
     }
-    Ok(problems)
+    Ok(PolicyFindings { problems, needing_address })
 }

@@ -170,6 +170,10 @@ impl ConditionKey {
         CONDITION_ONLY_KEYS.iter().any(|(_, key)| key == self)
     }
 
+    pub(super) fn is_source_ip(&self) -> bool {
+        *self == Self::SourceIp
+    }
+
     /// Whether only a proxy in front of the store may know the value.
     pub(super) fn is_connection_key(&self) -> bool {
         matches!(self, Self::SourceIp | Self::SecureTransport | Self::TlsVersion)
@@ -222,6 +226,9 @@ pub trait RequestValues {
     /// The ID of the access key; `None` for unsigned requests.
     fn sender(&self) -> Option<&str>;
     fn budget(&self) -> &Budget;
+    /// Whether the value of `aws:SourceIp` is the client's address. An unknown address differs from
+    /// an absent key, for which a negated condition holds.
+    fn knows_source_ip(&self) -> bool;
     /// The values of a key, as the operation uses them. None once the budget is exceeded.
     fn values(&self, key: &ConditionKey) -> KeyValues;
 }

@@ -243,9 +243,16 @@ impl BucketPolicy {
         self.statements.iter().any(Statement::is_public)
     }
 
-    /// Whether a condition depends on facts that only a proxy in front of the store may know.
+    /// Whether a statement depends on facts that only a proxy in front of the store may know.
     pub fn needs_trusted_proxies(&self) -> bool {
-        self.has_condition_on(ConditionKey::is_connection_key)
+        self.refers_to(ConditionKey::is_connection_key)
+    }
+
+    /// Whether the key of a condition, or any variable, passes `predicate`.
+    fn refers_to(&self, predicate: impl Fn(&ConditionKey) -> bool) -> bool {
+        let mut resources = self.statements.iter().flat_map(|statement| &statement.resources.1);
+        resources.any(|pattern| pattern.has_variable(&predicate))
+            || self.conditions().any(|condition| condition.refers_to(&predicate))
     }
 
     /// Whether the tags of an object can decide who may use it.
@@ -278,23 +285,44 @@ impl Statement {
             && !self.conditions.iter().any(PolicyCondition::restricts_sender)
     }
 
+    /// A part that depends on an unknown `aws:SourceIp` holds in a `Deny`, and fails in an `Allow`.
+    /// So the request gets no more access than it would get from any address.
     fn applies(&self, action: ActionSet, resource: &str, context: &dyn RequestValues) -> Truth {
-        let (is_negated, resources) = &self.resources;
         if !self.actions.intersects(action)
             || !self.matches_sender(context.sender())
-            || resources.iter().any(|pattern| pattern.matches(resource, context)) == *is_negated
+            || !self.covers_resource(resource, context)
         {
             return Truth::False;
         }
         let mut holds = Truth::True;
         for condition in &self.conditions {
-            match condition.evaluate(context) {
+            let is_undecidable =
+                condition.refers_to(ConditionKey::is_source_ip) && !context.knows_source_ip();
+            let truth = if is_undecidable {
+                Truth::from(self.effect == Effect::Deny)
+            } else {
+                condition.evaluate(context)
+            };
+            match truth {
                 Truth::True => {}
                 Truth::Unknown => holds = Truth::Unknown,
                 Truth::False => return Truth::False,
             }
         }
         holds
+    }
+
+    fn covers_resource(&self, resource: &str, context: &dyn RequestValues) -> bool {
+        let (is_negated, resources) = &self.resources;
+        let is_match_stricter = (self.effect == Effect::Deny) != *is_negated;
+        let matches = |pattern: &Pattern| {
+            if pattern.has_variable(ConditionKey::is_source_ip) && !context.knows_source_ip() {
+                is_match_stricter && pattern.may_match_within(resource, context.budget())
+            } else {
+                pattern.matches(resource, context)
+            }
+        };
+        resources.iter().any(matches) != *is_negated
     }
 
     fn matches_sender(&self, sender: Option<&str>) -> bool {

@@ -78,6 +78,11 @@ impl Pattern {
         self.0.iter().any(is_username)
     }
 
+    /// Whether it has a variable whose key passes `predicate`.
+    pub(super) fn has_variable(&self, predicate: impl Fn(&ConditionKey) -> bool) -> bool {
+        self.0.iter().any(|token| matches!(token, PatternToken::Variable(it) if predicate(&it.0)))
+    }
+
     /// Matches the whole text. A variable without a value matches nothing.
     pub(super) fn matches(&self, text: &str, context: &dyn RequestValues) -> bool {
         let tokens = self.expand_variables(context, text.len());
@@ -122,7 +127,12 @@ impl Pattern {
 
     /// Treats variables as `*`. Has no budget, so the text must be a short constant.
     pub(super) fn may_match(&self, text: &str) -> bool {
-        match_tokens(&self.0, text, &Budget::new(usize::MAX)).is_some()
+        self.may_match_within(text, &Budget::new(usize::MAX))
+    }
+
+    /// Treats variables as `*`.
+    pub(super) fn may_match_within(&self, text: &str, budget: &Budget) -> bool {
+        match_tokens(&self.0, text, budget).is_some()
     }
 }
 

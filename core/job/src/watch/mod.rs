@@ -132,10 +132,11 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let stored = disks::store_errors(cx).await;
     let adopted = variables::adopt_shared_values(cx).await;
     let recorded = record_receipts(cx).await;
-    access::check_if_due(cx).await;
+    let reviewed = access::check_if_due(cx).await;
     // Last, because a sleeping disk may take seconds to answer.
     let checked = unreadable::check_files(cx).await.and(earlier::search_if_due(cx).await);
     stored.and(adopted).and(marked).and(requested).and(ended).and(recorded).and(checked)?;
+    reviewed?;
     Ok(JobOutcome::Done)
 }
 

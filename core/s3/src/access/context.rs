@@ -66,6 +66,13 @@ impl RequestValues for PolicyContext<'_> {
         self.budget
     }
 
+    fn knows_source_ip(&self) -> bool {
+        // Without the option, the peer may be a proxy, whose address is usually a private one.
+        self.config.trusted_proxies.is_some()
+            && self.budget.spend(self.source_len(&ConditionKey::SourceIp)).is_some()
+            && resolve_client(&self.request.head, self.config).0.is_some()
+    }
+
     fn values(&self, key: &ConditionKey) -> KeyValues {
         if self.budget.spend(LOOKUP_BYTES + self.source_len(key)).is_none() {
             return KeyValues::Known(Vec::new());

@@ -29,6 +29,7 @@ mod quotas;
 mod race;
 mod refusals;
 mod revisions;
+mod source_ip;
 mod sse;
 mod subresources;
 mod tagging;
