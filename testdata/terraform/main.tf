@@ -67,6 +67,9 @@ resource "aws_s3_bucket_cors_configuration" "site" {
 }
 
 resource "aws_s3_bucket_website_configuration" "site" {
+  # The policy limits the website, so it is created before the website and deleted after it.
+  depends_on = [aws_s3_bucket_policy.site]
+
   bucket = aws_s3_bucket.site.id
   index_document { suffix = "index.html" }
   error_document { key = "${var.stage}.html" }

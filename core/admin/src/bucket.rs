@@ -61,6 +61,7 @@ fn describe_public_access(view: &View, bucket: &BucketRow) -> api::PublicAccessR
     let describe = |opening: &PublicSetting| api::PublicAccessOpening {
         setting: opening.name().to_owned(),
         text: opening.describe(),
+        is_limited: *opening == PublicSetting::LimitedWebsite,
     };
     api::PublicAccessResp {
         is_public: public.is_public(),

@@ -77,7 +77,7 @@ codes! {
     InvalidBucketName = 400,
     /// The expected owner of a bucket is neither an access key nor an account.
     InvalidBucketOwnerAWSAccountID = 400,
-    /// Object lock needs versioning.
+    /// Object lock needs versioning, or a website needs the policy that limits it.
     InvalidBucketState = 409,
     /// A Content-MD5 is malformed.
     InvalidDigest = 400,

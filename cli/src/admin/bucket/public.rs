@@ -45,8 +45,18 @@ fn describe_change(bucket: &GetBucketInfoResponse, is_off: bool) -> Page {
             "This has no effect while the public access block of the bucket has \
              RestrictPublicBuckets.",
         ),
+        (false, true) if has_website_beyond_prefixes(bucket) => page.warning(
+            "The website of this bucket still serves all objects. To limit it, set a bucket policy \
+             that allows s3:GetObject to everybody only for these prefixes.",
+        ),
         (true | false, _) => page,
     }
+}
+
+fn has_website_beyond_prefixes(bucket: &GetBucketInfoResponse) -> bool {
+    let mut openings = bucket.public_access.openings.iter();
+    !bucket.public_read.prefixes.is_empty()
+        && openings.any(|opening| opening.setting == "website" && !opening.is_limited)
 }
 
 fn close_public_access(client: &Client, wanted: &str) -> Result<Output, Failure> {
@@ -112,5 +122,29 @@ fn describe_prefixes(bucket: &GetBucketInfoResponse) -> String {
         (false, _) => "no objects".to_owned(),
         (true, []) => "all objects".to_owned(),
         (true, prefixes) => format!("objects with the prefix {}", prefixes.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::{admin::value::sample, page::Screen};
+
+    #[test]
+    fn public_prefix_warns_of_a_website_that_serves_all_objects() {
+        let describe = |prefixes: &[&str], is_limited: bool| {
+            let website = json!({ "setting": "website", "text": "", "isLimited": is_limited });
+            let bucket = sample(&json!({
+                "globalAliases": ["site"],
+                "publicRead": { "enabled": true, "prefixes": prefixes },
+                "publicAccess": { "isPublic": true, "openings": [website] },
+            }));
+            describe_change(&bucket, false).render(Screen::default())
+        };
+        assert!(describe(&["public/"], false).contains("still serves all objects"));
+        assert!(!describe(&["public/"], true).contains("website"));
+        assert!(!describe(&[], false).contains("website"));
     }
 }

@@ -97,10 +97,15 @@ pub struct PublicAccessResp {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
 pub struct PublicAccessOpening {
     #[cfg_attr(test, schemars(extend("enum" = ["prefixes", "policy", "acl", "website"])))]
     pub setting: String,
     pub text: String,
+    /// Set for a website that serves only the objects that the policy, a public prefix or an ACL
+    /// publishes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_limited: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

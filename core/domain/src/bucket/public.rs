@@ -8,7 +8,7 @@ use mews_store::table::{
     public::{Acl, Ownership, PublicAccessBlock},
 };
 
-use crate::policy;
+use crate::policy::{self, BucketPolicy};
 
 /// A setting that makes a bucket public.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +16,10 @@ pub enum PublicSetting {
     Prefixes(PublicRead),
     Policy,
     Acl(Acl),
+    /// A website that serves all objects.
     Website,
+    /// See [`has_limited_website`].
+    LimitedWebsite,
 }
 
 /// The access that a bucket's settings give to clients without a permission.
@@ -34,7 +37,7 @@ impl PublicSetting {
             Self::Prefixes(_) => "prefixes",
             Self::Policy => "policy",
             Self::Acl(_) => "acl",
-            Self::Website => "website",
+            Self::Website | Self::LimitedWebsite => "website",
         }
     }
 
@@ -55,6 +58,10 @@ impl PublicSetting {
             Self::Acl(Acl::AuthenticatedRead) => "the ACL lets every access key list objects",
             Self::Acl(Acl::PublicRead | Acl::Private) => "the ACL lets everybody list objects",
             Self::Website => "the website serves all objects to everybody",
+            Self::LimitedWebsite => {
+                "the website serves only the objects that the policy, a public prefix or an ACL \
+                 publishes"
+            }
         }
         .to_owned()
     }
@@ -74,8 +81,14 @@ impl PublicAccess {
                 Some(PublicSetting::Acl(acl))
             }
         };
-        let website = config.allow_public_access && has_open_website(row) && serves_objects(row);
-        let openings = [prefixes, policy, acl, website.then_some(PublicSetting::Website)];
+        let website = (is_open && serves_objects(row)).then(|| {
+            if has_limited_website(row) {
+                PublicSetting::LimitedWebsite
+            } else {
+                PublicSetting::Website
+            }
+        });
+        let openings = [prefixes, policy, acl, website];
         let has_object_acls =
             config.allow_public_access && effective_acl(row, Acl::PublicRead) == Acl::PublicRead;
         Self { settings: openings.into_iter().flatten().collect(), has_object_acls }
@@ -89,6 +102,15 @@ impl PublicAccess {
 /// Whether the bucket has a website that does more than redirect.
 fn serves_objects(row: &BucketRow) -> bool {
     row.website.value.as_ref().is_some_and(|site| site.redirect_all.is_none())
+}
+
+/// Whether the bucket's policy keeps its website from serving all objects. A public access block
+/// does not count, because the website returns when the block is removed.
+pub fn has_limited_website(row: &BucketRow) -> bool {
+    let is_narrow = |it: &BucketPolicy| it.publishes_objects() && !it.publishes_all_objects();
+    // Only a prefix for the whole bucket covers the empty key.
+    let is_all_public = row.public_read.value.as_ref().is_some_and(|public| public.covers(b""));
+    serves_objects(row) && !is_all_public && policy::has_property(row, is_narrow)
 }
 
 /// Removes every public setting of the bucket, and ignores the ACLs of its objects. The other

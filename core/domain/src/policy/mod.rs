@@ -243,6 +243,24 @@ impl BucketPolicy {
         self.statements.iter().any(Statement::is_public)
     }
 
+    /// Whether a statement allows GetObject to everybody, for any objects and under any conditions.
+    /// A website then serves only published objects. [`Self::is_public`] would miss a policy for
+    /// one network.
+    pub fn publishes_objects(&self) -> bool {
+        self.statements.iter().any(Statement::publishes_objects)
+    }
+
+    /// Whether one statement allows GetObject to everybody, for all objects and unconditionally.
+    pub fn publishes_all_objects(&self) -> bool {
+        self.statements.iter().any(|each| {
+            let (is_negated, resources) = &each.resources;
+            each.publishes_objects()
+                && each.conditions.is_empty()
+                && !is_negated
+                && resources.iter().any(Pattern::matches_all_objects)
+        })
+    }
+
     /// Whether a statement depends on facts that only a proxy in front of the store may know.
     pub fn needs_trusted_proxies(&self) -> bool {
         self.refers_to(ConditionKey::is_connection_key)
@@ -283,6 +301,12 @@ impl Statement {
             && (*is_negated || !resources.iter().all(Pattern::needs_username))
             && self.principals.1 == Principals::Everybody
             && !self.conditions.iter().any(PolicyCondition::restricts_sender)
+    }
+
+    fn publishes_objects(&self) -> bool {
+        self.effect == Effect::Allow
+            && self.principals.1 == Principals::Everybody
+            && self.actions.intersects(ActionSet::from_name("GetObject"))
     }
 
     /// A part that depends on an unknown `aws:SourceIp` holds in a `Deny`, and fails in an `Allow`.

@@ -69,6 +69,14 @@ impl Pattern {
         self.fixed_text().is_some()
     }
 
+    /// Whether it is the resource `BUCKET/*` or `BUCKET*`, without the bucket's name.
+    pub(super) fn matches_all_objects(&self) -> bool {
+        match &self.0[..] {
+            [start @ .., PatternToken::AnyText] => matches!(read_fixed_text(start), Some("" | "/")),
+            _ => false,
+        }
+    }
+
     /// Whether it matches only for a request with an access key.
     pub(super) fn needs_username(&self) -> bool {
         let is_username = |token: &PatternToken| {

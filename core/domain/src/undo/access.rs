@@ -27,6 +27,9 @@ pub fn list_new_openings(
             serves_key(setting, key) && !(was_served && has_same_policy)
         }
         PublicSetting::Policy => !(earlier.contains(setting) && has_same_policy),
+        PublicSetting::LimitedWebsite => {
+            !((was_served || earlier.contains(setting)) && has_same_policy)
+        }
         PublicSetting::Acl(_) => !earlier.contains(setting),
     };
     let settings = PublicAccess::of(now, config).settings;
@@ -40,11 +43,14 @@ pub fn list_new_openings(
     openings
 }
 
-/// Whether the bucket may let everybody read this key. Any public policy counts, whatever its
-/// resources.
+/// Whether the bucket may let everybody read this key. Any public policy and any website count,
+/// whatever the policy's resources.
 pub fn is_key_public(row: &BucketRow, key: &[u8], config: &Config) -> bool {
     let settings = PublicAccess::of(row, config).settings;
-    settings.iter().any(|setting| *setting == PublicSetting::Policy || serves_key(setting, key))
+    settings.iter().any(|setting| {
+        matches!(setting, PublicSetting::Policy | PublicSetting::LimitedWebsite)
+            || serves_key(setting, key)
+    })
 }
 
 /// When the bucket got its present public settings. `None` if it is private.
@@ -55,6 +61,7 @@ pub fn date_publication(row: &BucketRow, config: &Config) -> Option<Timestamp> {
         PublicSetting::Policy => row.policy.at,
         PublicSetting::Acl(_) => row.acl.at.max(row.ownership.at),
         PublicSetting::Website => row.website.at,
+        PublicSetting::LimitedWebsite => row.website.at.max(row.policy.at),
     });
     // A public access block may have suspended these settings until its last change.
     Some(stamps.max()?.max(row.public_access_block.at).wall())
@@ -69,6 +76,6 @@ fn serves_key(setting: &PublicSetting, key: &[u8]) -> bool {
     match setting {
         PublicSetting::Prefixes(public) => public.covers(key),
         PublicSetting::Website => true,
-        PublicSetting::Policy | PublicSetting::Acl(_) => false,
+        PublicSetting::Policy | PublicSetting::Acl(_) | PublicSetting::LimitedWebsite => false,
     }
 }

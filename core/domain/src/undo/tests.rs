@@ -302,7 +302,13 @@ fn only_settings_that_the_object_has_not_had_open_it() {
     let listed = || BucketRow { acl: set(Acl::PublicRead), ..private() };
     let public_policy = || allow_reads(r#""*""#, private());
     let key_policy = |row| allow_reads(r#"{"AWS":"GK1"}"#, row);
+    let limit = |row: BucketRow| {
+        let policy = public_policy().policy.value.map(|text| text.replace("/*", "/other/*"));
+        BucketRow { policy: set(policy), website: website().website, ..row }
+    };
     let cases = [
+        (Some(limit(private())), limit(private()), false),
+        (Some(limit(private())), limit(open_prefix("k")), true),
         (None, private(), false),
         (Some(public_policy()), private(), false),
         (None, open_prefix("other"), false),

@@ -9,6 +9,7 @@ pub(crate) mod grant;
 mod others;
 #[cfg(test)]
 mod tests;
+mod website;
 
 use mews_base::{date, time::Timestamp};
 use mews_cluster::{task::Cx, view::View};
@@ -48,7 +49,7 @@ pub enum AccessGrant {
     /// Depends on the ACL of the object, or on a policy condition about its tags or the request's
     /// document.
     ByObject,
-    /// Any read that the bucket policy does not deny: a website is public.
+    /// A visitor's read of a website, which the policy may limit or deny.
     Website,
 }
 
@@ -123,8 +124,10 @@ impl AccessCheck<'_> {
         if allowed == AccessGrant::Everything {
             return found;
         }
+        if allowed == AccessGrant::Website {
+            return self.check_page(found);
+        }
         let stored = match found {
-            Err(error) if allowed == AccessGrant::Website => return Err(error),
             Ok(stored) => stored,
             Err(error)
                 if others::is_not_found(error.code)
@@ -141,8 +144,7 @@ impl AccessCheck<'_> {
         match decision {
             Decision::Allow => Ok(stored),
             Decision::NoMatch | Decision::NeedsTags
-                if allowed == AccessGrant::Website
-                    || self.is_granted()
+                if self.is_granted()
                     || others::object_acl_allows(self, stored.row.attrs.acl.value) =>
             {
                 Ok(stored)

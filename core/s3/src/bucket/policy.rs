@@ -4,7 +4,7 @@
 
 use mews_cluster::task::Cx;
 use mews_domain::{
-    bucket::find::RowSource,
+    bucket::{find::RowSource, public::has_limited_website},
     policy::{BucketPolicy, SIZE_MAX, denials, is_public},
 };
 use mews_store::table::{access::BucketRow, public::Acl};
@@ -76,6 +76,9 @@ pub(crate) async fn put_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response
         }
         let new = Some(text.to_owned());
         setting::check_revision(call, &row.policy.value, &new)?;
+        if !policy.publishes_objects() {
+            check_website_is_unlimited(row)?;
+        }
         row.policy.set(new, now);
         Ok(())
     };
@@ -87,11 +90,26 @@ pub(crate) async fn delete_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Respo
     let now = cx.now().wall;
     let change = |row: &mut BucketRow| {
         setting::check_revision(call, &row.policy.value, &None)?;
+        check_website_is_unlimited(row)?;
         row.policy.set(None, now);
         Ok(())
     };
     setting::edit_bucket(cx, call, change).await?;
     Ok(Response::empty(204))
+}
+
+/// Refuses to remove the last statement that publishes objects while it limits a website. The edit
+/// looks like a withdrawal of access, but the website would then serve all objects.
+fn check_website_is_unlimited(row: &BucketRow) -> Result<(), S3Error> {
+    if !has_limited_website(row) {
+        return Ok(());
+    }
+    Err(S3Error::new(
+        Code::InvalidBucketState,
+        "The policy limits the website of this bucket, which would serve all objects without an \
+         Allow of s3:GetObject for everybody. Remove the website first. To publish all objects, \
+         first allow s3:GetObject to everybody for all of them.",
+    ))
 }
 
 fn no_such_policy(call: &S3Call) -> S3Error {

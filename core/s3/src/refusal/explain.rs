@@ -34,6 +34,10 @@ pub(super) fn state_reason(refusal: &Refusal, message: &str) -> String {
         Refusal::WebsiteOff { bucket } => {
             format!("The bucket {bucket} exists, but its website is off.")
         }
+        Refusal::NotPublished { bucket } => format!(
+            "The object exists, but the website of {bucket} serves only the objects that its \
+             policy, a public prefix or an ACL publishes."
+        ),
         // The message repeats parts of the credential, which may be a secret in the wrong place.
         Refusal::MalformedCredential => {
             "The credential does not have the form KEY/DATE/REGION/s3/aws4_request.".to_owned()
@@ -136,6 +140,10 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
              it with `mews key info {} --show-secret`.",
             quote(key_id)
         ),
+        Refusal::NotPublished { .. } => {
+            "If everybody should read the object, widen the policy, or add a public prefix."
+                .to_owned()
+        }
         Refusal::WebsiteOff { bucket } => format!(
             "If everybody should read its objects, run `mews bucket website {} --allow`.",
             quote(bucket)

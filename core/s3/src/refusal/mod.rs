@@ -83,6 +83,10 @@ pub(crate) enum Refusal {
     WebsiteOff {
         bucket: String,
     },
+    /// A website answers an object as missing, because the bucket's policy publishes only others.
+    NotPublished {
+        bucket: String,
+    },
     MayNotCreateBuckets {
         key_id: String,
     },
@@ -136,6 +140,7 @@ impl Refusal {
             Self::HostTakenAsBucket { .. } | Self::WebsiteOff { .. } => Code::NoSuchBucket.name(),
             Self::MayNotCreateBuckets { .. } | Self::MissingPermission(_) => "MissingPermission",
             Self::ObjectAbsent => "ObjectAbsent",
+            Self::NotPublished { .. } => "NotPublished",
             Self::PolicyDeny { .. } => "PolicyDeny",
             Self::PolicyTooCostly => "PolicyTooCostly",
             Self::FormPolicy => "FormPolicy",

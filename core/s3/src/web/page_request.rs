@@ -144,10 +144,13 @@ impl PageRequest {
         get::read_in_any_shard(cx, &mut Cow::Borrowed(&self.call), key, false).await
     }
 
-    async fn has_object(&self, cx: &Cx, key: Vec<u8>) -> Result<bool, S3Error> {
+    /// Whether the website would serve this object.
+    async fn has_object(&mut self, cx: &Cx, key: Vec<u8>) -> Result<bool, S3Error> {
         if key.len() > KEY_MAX {
             return Ok(false);
         }
+        // Access is decided by the key of the call.
+        self.call.request.key = Some(key.clone());
         match Box::pin(self.read_current_row(cx, &key)).await {
             Ok(_) => Ok(true),
             Err(error) if error.code == Code::NoSuchKey => Ok(false),

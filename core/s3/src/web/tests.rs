@@ -1,6 +1,7 @@
 //! Website requests to a node in memory.
 
 mod cors;
+mod policy;
 
 use std::sync::Arc;
 
