@@ -85,6 +85,14 @@ where
         self.calls.pop()
     }
 
+    /// Cancels the calls with this key.
+    pub(super) fn cancel(&mut self, key: &K)
+    where
+        K: PartialEq,
+    {
+        self.calls.retain(|(other, _)| other != key);
+    }
+
     /// The calls that are still in flight.
     pub(super) fn into_calls(self) -> impl Iterator<Item = F> {
         self.calls.into_iter().map(|(_, call)| call)

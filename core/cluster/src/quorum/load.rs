@@ -19,7 +19,7 @@ use crate::{
     flow::{Either, either},
     node::{
         control,
-        loads::{Lane, SourceQuery},
+        loads::{Lane, SourceChoice, SourceQuery},
     },
     task::{Cx, Reason},
     view::{FAST_RATE, LOCAL_RTT, View},
@@ -107,6 +107,7 @@ async fn race_sources<T, F: Future<Output = Result<T, PeerError>> + Unpin>(
     let interval = if is_job { BACKGROUND_REVIEW_INTERVAL } else { REVIEW_INTERVAL };
     let mut pending = PendingCalls::new();
     let mut is_scheduled = false;
+    let mut unscheduled = None;
     while !sources.is_empty() || !pending.is_empty() {
         // Each load holds memory. But the first two lines may both turn out to be thin.
         let lowest = sources.iter().map(cost).min().filter(|cost| match pending.len() {
@@ -117,21 +118,32 @@ async fn race_sources<T, F: Future<Output = Result<T, PeerError>> + Unpin>(
         });
         let mut candidates = sources.iter().copied().filter(|node| Some(cost(node)) == lowest);
         // Most loads of clients end before they would need the scheduler.
-        let chosen = if !is_job && !is_scheduled && lowest == Some(SourceCost::Nearby) {
-            candidates.next()
+        let is_first = !is_job && !is_scheduled && pending.is_empty();
+        let choice = if is_first && lowest == Some(SourceCost::Nearby) {
+            unscheduled = candidates.next();
+            unscheduled.map_or(SourceChoice::Wait, SourceChoice::Ask)
         } else {
             is_scheduled = true;
             let asked = pending.keys().copied().collect();
             let candidates = candidates.collect();
-            let query = SourceQuery { target, bytes, lane, asked, candidates };
+            let query = SourceQuery { target, bytes, lane, asked, unscheduled, candidates };
             cx.ask(control::ChooseSource(query)).await
         };
-        if let Some(node) = chosen {
-            sources.retain(|other| *other != node);
-            pending.push(node, load(node));
+        match choice {
+            SourceChoice::Wait => {}
+            SourceChoice::Ask(node) => {
+                sources.retain(|other| *other != node);
+                pending.push(node, load(node));
+            }
+            SourceChoice::Release(node) => {
+                pending.cancel(&node);
+                sources.push(node);
+                unscheduled = None;
+            }
         }
         let review = cx.sleep(interval, Reason("a block is on its way"));
         let Either::Left((from, loaded)) = either(pending.next(), review).await else { continue };
+        unscheduled.take_if(|node| *node == from);
         if is_scheduled {
             cx.ask(control::EndLoad { target, from, has_arrived: loaded.is_ok() }).detach();
         }
@@ -227,3 +239,6 @@ async fn load_from_holders<T, F: Future<Output = Result<T, PeerError>> + Unpin>(
     }
     loaded.ok_or_else(|| failure.unwrap_or(PeerError::Unreachable))
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,7 +8,7 @@ use mews_store::block::pieces::LoadTarget;
 
 use super::{
     deliveries::DeliveryStep,
-    loads::SourceQuery,
+    loads::{SourceChoice, SourceQuery},
     lookups::LookupDecision,
     pace::{RestAdvice, RestQuery},
     turnover::Allowance,
@@ -102,12 +102,12 @@ impl Command for EndTurn {
     }
 }
 
-/// Asks for the holder that a load should ask next.
+/// Asks for the holder that a load should ask next, or should release.
 #[derive(Debug)]
 pub struct ChooseSource(pub SourceQuery);
 
 impl Command for ChooseSource {
-    type Answer = Option<NodeId>;
+    type Answer = SourceChoice;
 
     fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
         let Self(query) = self;

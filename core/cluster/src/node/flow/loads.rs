@@ -39,6 +39,9 @@ const GAIN_MIN: Duration = Duration::from_millis(100);
 /// hangs.
 const PASSED_BY_MAX: u8 = 8;
 
+/// While a holder sends, its rate is measured more often than this.
+const SAMPLE_AGE_MAX: Duration = Duration::from_millis(500);
+
 /// Blocks that a connection sends one after the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
@@ -61,13 +64,25 @@ pub struct SourceQuery {
     pub lane: Lane,
     /// The holders that it waits for.
     pub asked: Vec<NodeId>,
+    /// The one of those that it has asked without the scheduler, because it seemed nearby.
+    pub unscheduled: Option<NodeId>,
     /// Of equal ones, the first is chosen.
     pub candidates: Vec<NodeId>,
+}
+
+/// The answer to a [`SourceQuery`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceChoice {
+    Wait,
+    Ask(NodeId),
+    /// Cancel the request to this holder, which becomes a candidate again.
+    Release(NodeId),
 }
 
 struct QueuedLoad {
     target: LoadTarget,
     bytes: u32,
+    queued_at: Instant,
     /// The earliest arrival of its first byte.
     begins: Instant,
     passed_by: u8,
@@ -79,60 +94,74 @@ struct QueuedLoad {
 pub struct LoadScheduler(BTreeMap<(NodeId, Lane), Vec<QueuedLoad>>);
 
 impl LoadScheduler {
-    /// The candidate that would finish first. If holders are asked already, only one that needs
-    /// half of their time.
+    /// Chooses the candidate that would finish first. If holders are asked already, only one that
+    /// needs half of their time.
+    ///
+    /// An unscheduled holder gets a rival at once, unless its line is known to be slow by now: a
+    /// measurement takes longer than a client should wait for a hung disk. If the line turns out to
+    /// be slow, the holder is released, because both would send each block of a long queue.
     pub fn choose_source(
         &mut self,
         now: Instant,
         view: &View,
         measured: impl Fn(NodeId) -> Option<Rate>,
         query: &SourceQuery,
-    ) -> Option<NodeId> {
-        let SourceQuery { target, bytes, lane, ref asked, ref candidates } = *query;
-        let expires = now.after(LEASE);
+    ) -> SourceChoice {
+        self.renew_leases(now, query);
+        if let Some(first) = query.unscheduled
+            && query.asked == [first]
+            && self.find_load(first, query).is_none()
+        {
+            self.push_load(now, first, now, query);
+        }
+        let forecast = Forecast { loads: self, now, view, measured, query };
+        if let Some(first) = query.unscheduled.filter(|first| forecast.is_superfluous(*first)) {
+            self.remove_load(now, first, query);
+            return SourceChoice::Release(first);
+        }
+        // Readers of one block, or of the same pieces, share the load.
+        if let Some(node) = query.candidates.iter().find(|it| self.find_load(**it, query).is_some())
+        {
+            return SourceChoice::Ask(*node);
+        }
+        let Some(best) = forecast.choose_candidate() else { return SourceChoice::Wait };
+        self.push_load(now, best, now.after(find_rtt(view, best)), query);
+        SourceChoice::Ask(best)
+    }
+
+    fn renew_leases(&mut self, now: Instant, query: &SourceQuery) {
         self.0.retain(|(node, _), queue| {
-            let own = queue.iter_mut().filter(|load| load.target == target && asked.contains(node));
-            own.for_each(|load| load.expires = expires);
+            let is_asked = query.asked.contains(node);
+            let own = queue.iter_mut().filter(|load| is_asked && load.target == query.target);
+            own.for_each(|load| load.expires = now.after(LEASE));
             queue.retain(|load| now < load.expires);
             !queue.is_empty()
         });
-        let queue = |node: &NodeId| self.0.get(&(*node, lane)).map_or(&[][..], Vec::as_slice);
-        let rtt = |node: &NodeId| view.peers.get(node).and_then(|it| it.rtt).unwrap_or_default();
-        let estimate = |node: &NodeId| {
-            let rate = measured(*node).map(|rate| rate.bytes_per_second);
-            let is_trial = lane == Lane::Long && !asked.is_empty() && queue(node).is_empty();
-            let guess = view.slow_rates(*node).guess_incoming().unwrap_or(ASSUMED_FAST_RATE);
-            let rate = rate.unwrap_or(if is_trial { guess.max(TRIAL_RATE_MIN) } else { guess });
-            let heard_at = measured(*node).map_or_default(|rate| rate.at);
-            let is_silent =
-                |first: &QueuedLoad| now.since(first.begins.max(heard_at)) > SILENCE_MAX;
-            if lane != Lane::Background && queue(node).first().is_some_and(is_silent) {
-                return SILENT_ESTIMATE;
-            }
-            // Jobs only guess the size.
-            let bytes_max = if lane == Lane::Background { view.config.block_size } else { 0 };
-            estimate_arrival(now, queue(node), (rate, rtt(node), bytes_max), query)
-        };
-        // Readers of one block, or of the same pieces, share the load.
-        let has_load = |node: &&NodeId| queue(node).iter().any(|load| load.target == target);
-        if let Some(node) = candidates.iter().find(has_load) {
-            return Some(*node);
+    }
+
+    fn queue(&self, node: NodeId, lane: Lane) -> &[QueuedLoad] {
+        self.0.get(&(node, lane)).map_or(&[], Vec::as_slice)
+    }
+
+    fn find_load(&self, node: NodeId, query: &SourceQuery) -> Option<&QueuedLoad> {
+        self.queue(node, query.lane).iter().find(|load| load.target == query.target)
+    }
+
+    fn push_load(&mut self, now: Instant, node: NodeId, begins: Instant, query: &SourceQuery) {
+        let SourceQuery { target, bytes, lane, .. } = *query;
+        let expires = now.after(LEASE);
+        let load = QueuedLoad { target, bytes, queued_at: now, begins, passed_by: 0, expires };
+        self.0.entry((node, lane)).or_default().push(load);
+    }
+
+    fn remove_load(&mut self, now: Instant, node: NodeId, query: &SourceQuery) {
+        let Some(queue) = self.0.get_mut(&(node, query.lane)) else { return };
+        if let [first, next, ..] = &mut queue[..]
+            && first.target == query.target
+        {
+            next.begins = next.begins.max(now);
         }
-        let mut best = candidates.iter().min_by_key(|node| estimate(node))?;
-        if let Some(pending) = asked.iter().filter(has_load).map(estimate).min() {
-            if estimate(best) * 2 + GAIN_MIN > pending {
-                return None;
-            }
-        } else if lane != Lane::Short && queue(best).len() > 1 {
-            let age_max = if lane == Lane::Long { RATE_AGE_MAX } else { BACKGROUND_RATE_AGE_MAX };
-            let is_stale = |node| measured(node).is_none_or(|it| now.since(it.at) > age_max);
-            let untried = candidates.iter().find(|it| queue(it).is_empty() && is_stale(**it));
-            best = untried.unwrap_or(best);
-        }
-        let load =
-            QueuedLoad { target, bytes, begins: now.after(rtt(best)), passed_by: 0, expires };
-        self.0.entry((*best, lane)).or_default().push(load);
-        Some(*best)
+        queue.retain(|load| load.target != query.target);
     }
 
     /// Records a holder's answer. If that was the block, the other holders need not send it.
@@ -150,6 +179,99 @@ impl LoadScheduler {
             }
         }
     }
+}
+
+/// The prospects of one load at each holder.
+struct Forecast<'a, M> {
+    loads: &'a LoadScheduler,
+    now: Instant,
+    view: &'a View,
+    measured: M,
+    query: &'a SourceQuery,
+}
+
+impl<M: Fn(NodeId) -> Option<Rate>> Forecast<'_, M> {
+    fn queue(&self, node: NodeId) -> &[QueuedLoad] {
+        self.loads.queue(node, self.query.lane)
+    }
+
+    fn choose_candidate(&self) -> Option<NodeId> {
+        let SourceQuery { lane, unscheduled, asked, candidates, .. } = self.query;
+        let candidates = candidates.iter().copied();
+        // Unless its line explains the delay, an unscheduled holder may hang, and is no hope.
+        let is_promising = |node: &NodeId| match *unscheduled {
+            Some(first) if first == *node => self.is_sending_slowly(first),
+            Some(_) | None => self.loads.find_load(*node, self.query).is_some(),
+        };
+        let pending = asked.iter().copied().filter(is_promising).map(|it| self.estimate(it)).min();
+        if pending.is_none() && unscheduled.is_some() {
+            // No further nearby holder would be asked, so this one must not hang too.
+            return candidates.min_by_key(|node| (self.view.is_late(*node), self.estimate(*node)));
+        }
+        let best = candidates.clone().min_by_key(|node| self.estimate(*node))?;
+        if let Some(pending) = pending {
+            return (self.estimate(best) * 2 + GAIN_MIN <= pending).then_some(best);
+        }
+        if *lane == Lane::Short || self.queue(best).len() <= 1 {
+            return Some(best);
+        }
+        let age_max = if *lane == Lane::Long { RATE_AGE_MAX } else { BACKGROUND_RATE_AGE_MAX };
+        let is_stale =
+            |node| (self.measured)(node).is_none_or(|it| self.now.since(it.at) > age_max);
+        let mut untried = candidates.filter(|node| self.queue(*node).is_empty() && is_stale(*node));
+        Some(untried.next().unwrap_or(best))
+    }
+
+    /// Whether the request to the unscheduled holder only wastes its line. A silent holder wastes
+    /// nothing, and a silent rival proves nothing.
+    fn is_superfluous(&self, first: NodeId) -> bool {
+        let mut rivals = self.query.asked.iter().copied().filter(|node| *node != first);
+        if self.loads.find_load(first, self.query).is_none() {
+            // Another reader of the block has released it.
+            return rivals.any(|node| self.is_sending(node));
+        }
+        let is_as_fast = |node| self.estimate(node) <= self.estimate(first) + GAIN_MIN;
+        self.is_sending_slowly(first) && rivals.any(|it| self.is_sending(it) && is_as_fast(it))
+    }
+
+    /// Whether a holder is sending on a line that has turned out to be slow. On a fast line, a late
+    /// block waits for a disk, and a release would only cost its place there.
+    fn is_sending_slowly(&self, node: NodeId) -> bool {
+        self.view.slow_rates(node).incoming.is_some() && self.find_recent_sample(node).is_some()
+    }
+
+    /// Whether a holder has this load in its queue, and has kept sending since.
+    fn is_sending(&self, node: NodeId) -> bool {
+        let sample = self.loads.find_load(node, self.query).zip(self.find_recent_sample(node));
+        sample.is_some_and(|(load, rate)| rate.at > load.queued_at)
+    }
+
+    fn find_recent_sample(&self, node: NodeId) -> Option<Rate> {
+        (self.measured)(node).filter(|rate| self.now.since(rate.at) <= SAMPLE_AGE_MAX)
+    }
+
+    /// The time until a holder would have sent the block.
+    fn estimate(&self, node: NodeId) -> Duration {
+        let Self { now, view, query, .. } = *self;
+        let queue = self.queue(node);
+        let measured = (self.measured)(node);
+        let is_trial = query.lane == Lane::Long && !query.asked.is_empty() && queue.is_empty();
+        let guess = view.slow_rates(node).guess_incoming().unwrap_or(ASSUMED_FAST_RATE);
+        let guess = if is_trial { guess.max(TRIAL_RATE_MIN) } else { guess };
+        let rate = measured.map_or(guess, |rate| rate.bytes_per_second);
+        let heard_at = measured.map_or_default(|rate| rate.at);
+        let is_silent = |first: &QueuedLoad| now.since(first.begins.max(heard_at)) > SILENCE_MAX;
+        if query.lane != Lane::Background && queue.first().is_some_and(is_silent) {
+            return SILENT_ESTIMATE;
+        }
+        // Jobs only guess the size.
+        let bytes_max = if query.lane == Lane::Background { view.config.block_size } else { 0 };
+        estimate_arrival(now, queue, (rate, find_rtt(view, node), bytes_max), query)
+    }
+}
+
+fn find_rtt(view: &View, node: NodeId) -> Duration {
+    view.peers.get(&node).and_then(|peer| peer.rtt).unwrap_or_default()
 }
 
 /// The time until a holder has sent a block, which is in its queue or would join it.

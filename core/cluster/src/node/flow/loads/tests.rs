@@ -22,10 +22,15 @@ impl Reader {
         let candidates = [FAST, THIN].into_iter().filter(|node| !asked.contains(node)).collect();
         let target = build_target(block);
         let asked = asked.to_vec();
-        let query = SourceQuery { target, bytes: 1000, lane: Lane::Long, asked, candidates };
+        let lane = Lane::Long;
+        let query = SourceQuery { target, bytes: 1000, lane, asked, unscheduled: None, candidates };
         let fast = Rate { bytes_per_second: 1000, at: self.now };
         let measured = |node| Some(if node == FAST { fast } else { self.thin });
-        self.loads.choose_source(self.now, &view, measured, &query)
+        match self.loads.choose_source(self.now, &view, measured, &query) {
+            SourceChoice::Wait => None,
+            SourceChoice::Ask(node) => Some(node),
+            SourceChoice::Release(node) => panic!("the scheduled holder {node} is released"),
+        }
     }
 
     fn count_thin(&mut self, blocks: std::ops::Range<u8>) -> usize {
