@@ -10,7 +10,7 @@ use crate::{
     transfer::{
         model::{
             setting::{ACCESS_BLOCK, ACL, OBJECT_LOCK, POLICY, SettingKind, VERSIONING},
-            statement::has_deny,
+            statement::{has_deny, limits_website},
         },
         plan::{policy::remove_connection_conditions, settings::SettingsPlan},
     },
@@ -21,10 +21,11 @@ use crate::{
 pub fn write_settings(plan: &mut SettingsPlan, target: &S3Bucket) -> Result<(), String> {
     let mut connection = S3Connection::new(&target.store);
     for (kind, document) in std::mem::take(&mut plan.writes) {
-        // An earlier round of this loop may have failed to write a policy with a `Deny`. A public
-        // ACL or a website would then publish the objects which that `Deny` protects, so both are
-        // skipped.
-        if plan.features.would_bypass_denial(kind) {
+        // An earlier round of this loop may have failed to write the policy. A public ACL or a
+        // website could then publish the objects which that policy protects.
+        if document.is_some() && plan.features.would_bypass_policy(kind) {
+            let name = kind.title();
+            plan.notes.report_omission(format!("{name}: not set, because the policy is missing"));
             continue;
         }
         let mut write =
@@ -35,6 +36,7 @@ pub fn write_settings(plan: &mut SettingsPlan, target: &S3Bucket) -> Result<(), 
         }
         plan.notes.report_omission(refusal);
         let (POLICY, Some(policy)) = (kind, &document) else { continue };
+        plan.features.lacks_website_limit = limits_website(policy);
         // The policy was refused, perhaps for a condition on the client's IP address or on TLS.
         // Behind a reverse proxy, a node cannot judge these, so it accepts such conditions only if
         // its option `trusted_proxies` says which proxies exist. The second attempt therefore uses

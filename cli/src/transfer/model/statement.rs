@@ -1,6 +1,7 @@
 //! Reads the JSON of bucket policies, tolerantly: the policies of other stores need not be valid in
 //! Mews. A document that is no JSON has no statements.
 
+use mews_domain::policy::BucketPolicy;
 use serde_json::Value;
 
 use crate::admin::value::{as_list, to_text};
@@ -26,6 +27,12 @@ pub fn parse_statements(document: &str) -> Vec<Value> {
 /// Whether a policy has a statement that denies something.
 pub fn has_deny(document: &str) -> bool {
     parse_statements(document).iter().any(|statement| statement["Effect"] == "Deny")
+}
+
+/// Whether a policy keeps a website from serving all objects, by publishing only some.
+pub fn limits_website(document: &str) -> bool {
+    BucketPolicy::parse(document, |_| true)
+        .is_ok_and(|policy| policy.publishes_objects() && !policy.publishes_all_objects())
 }
 
 /// Whether the principal of a statement is everybody: `"*"`, or `{"AWS": "*"}`.

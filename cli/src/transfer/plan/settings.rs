@@ -44,6 +44,9 @@ pub struct TargetFeatures {
     /// Whether the source's policy has a `Deny` that the cluster's bucket does not get. Any new
     /// permission or public access could then allow more than at the source, so none is given.
     pub lacks_denial: bool,
+    /// Whether the source's policy limits its website, and the cluster's bucket does not get that
+    /// policy. A website would then serve all objects, so none is set.
+    pub lacks_website_limit: bool,
 }
 
 /// The changes to the settings of one bucket.
@@ -122,10 +125,11 @@ impl TargetFeatures {
         }
     }
 
-    /// Whether writing this setting could publish objects that a missing `Deny` protects at the
+    /// Whether writing this setting could publish objects that a missing policy protects at the
     /// source.
-    pub fn would_bypass_denial(self, kind: SettingKind) -> bool {
-        self.lacks_denial && matches!(kind, ACL | WEBSITE)
+    pub fn would_bypass_policy(self, kind: SettingKind) -> bool {
+        (self.lacks_denial && matches!(kind, ACL | WEBSITE))
+            || (self.lacks_website_limit && kind == WEBSITE)
     }
 }
 
@@ -257,7 +261,7 @@ impl SettingsPlan {
         }
         let mut note = if let Some(key) = setting.find_unreadable_key() {
             format!("policy: unchanged. Repeat the command when key {key} can be read")
-        } else if !may_write || self.features.would_bypass_denial(kind) {
+        } else if !may_write || self.features.would_bypass_policy(kind) {
             format!("{name}: different in the cluster. Add --overwrite")
         } else {
             return true;
@@ -266,6 +270,8 @@ impl SettingsPlan {
             self.features.lacks_denial = true;
             note.push_str(". Until then, no key gets further permissions");
         }
+        self.features.lacks_website_limit |=
+            kind == POLICY && wanted.is_some_and(statement::limits_website);
         self.notes.report_omission(note);
         false
     }
@@ -344,6 +350,25 @@ mod tests {
         let files = FileBucket { origin: FileOrigin::Plain("dir".into()), prefix: String::new() };
         let object_source = Some(ObjectSource::Files(Rc::new(files)));
         InventoryBucket { treatment, object_source, ..InventoryBucket::default() }
+    }
+
+    #[test]
+    fn website_is_not_restored_without_the_policy_that_limits_it() {
+        let build_policy = |objects: &str| {
+            let statement = serde_json::json!({
+                "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+                "Resource": format!("arn:aws:s3:::site/{objects}"),
+            });
+            serde_json::json!({ "Statement": statement }).to_string()
+        };
+        let existing = to_settings(&[(POLICY, r#"{"Statement": []}"#)]);
+        let transfer = TransferPlan { consent: AccessConsent::Given, ..TransferPlan::default() };
+        for (objects, has_website) in [("public/*", false), ("*", true)] {
+            let settings = to_settings(&[(POLICY, &build_policy(objects)), (WEBSITE, "site")]);
+            let source = InventoryBucket { settings, ..build_restored_bucket(Treatment::Compare) };
+            let plan = plan_settings(&source, &existing, true, &transfer);
+            assert_eq!(plan.list_changes() == ["website"], has_website, "{plan:?}");
+        }
     }
 
     #[test]
