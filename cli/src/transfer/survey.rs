@@ -1,7 +1,7 @@
 //! Compares the settings and the objects of each bucket with the cluster, for the preview.
 //!
-//! The comparison reads the cluster's records with the admin token. So an import needs its temporary
-//! access key before the user has agreed only for `--verify`, which reads the contents.
+//! The comparison reads the cluster's records with the admin token. So an import needs its
+//! temporary access key before the user has agreed only for `--verify`, which reads the contents.
 
 use std::cell::Cell;
 

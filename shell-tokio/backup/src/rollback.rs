@@ -1,4 +1,4 @@
-//! Notices that the store was rolled back, as to an old folder or to the image of a virtual machine.
+//! Notices that the store was rolled back, as to an old folder or the image of a virtual machine.
 //!
 //! A single node cannot notice that by itself, and its missing objects look deleted. But the store
 //! keeps a report of each backup, with the time of the last successful run, and the backup
