@@ -73,6 +73,31 @@ pub fn is_rolled_back(old: &[Entry], listed: &[ObjectRecord]) -> bool {
     }
 }
 
+/// The `listed` versions, and below the current one those of the backup whose contents the store
+/// lacks. A rollback may have lost them before a client wrote or deleted the key again.
+pub fn add_lost_history(old: &[Entry], listed: &[ObjectRecord]) -> Vec<ObjectRecord> {
+    let Some((current, older)) = listed.split_last() else { return Vec::new() };
+    // A restored version has a new ID, so the contents are compared.
+    let contents: HashSet<_> = listed.iter().map(|copy| (copy.size, &copy.etag)).collect();
+    let is_lost = |version: &&ObjectRecord| {
+        version.version_id.as_deref().is_some_and(|id| id != "null")
+            && !version.delete_marker
+            && !contents.contains(&(version.size, &version.etag))
+    };
+    // The client has deleted an older version than the lost one. As without versioning, the lost
+    // one stays current, so that a restore brings it back.
+    if current.delete_marker && list_present_versions(old).last().is_some_and(|it| is_lost(&it)) {
+        return list_present_versions(old).cloned().collect();
+    }
+    let lost = list_present_versions(old).filter(is_lost);
+    let mut versions: Vec<_> = older.iter().chain(lost).cloned().collect();
+    if versions.len() > older.len() {
+        versions.sort_by(|one, other| one.modified.cmp(&other.modified));
+    }
+    versions.push(current.clone());
+    versions
+}
+
 /// Completes the listing of a source that may lack versions, such as an export from only some
 /// nodes, so that nothing is retired by mistake.
 ///

@@ -34,7 +34,9 @@ use crate::{
     folder::RESERVE_FILE,
     format::{BucketState, Entry, STAGING_DIR, has_content, is_folder_marker, is_in_tree},
     journal::Journal,
-    merge::{is_cut_short, is_rolled_back, list_present_versions, unite_versions},
+    merge::{
+        add_lost_history, is_cut_short, is_rolled_back, list_present_versions, unite_versions,
+    },
     names::PathChooser,
     placement::{KeyOutcome, KeyTask},
     report::RunReport,
@@ -315,6 +317,10 @@ impl BucketWalk<'_> {
             Coverage::Partial if !old.is_empty() => unite_versions(old, listed.clone()),
             Coverage::Whole | Coverage::AfterLoss if self.may_be_lost(old, &listed) => {
                 list_present_versions(old).cloned().collect()
+            }
+            // The run must not find nothing missing, because nothing else would tell the owner.
+            Coverage::AfterLoss if self.report.rollback_advice.is_some() => {
+                add_lost_history(old, &listed)
             }
             Coverage::Whole | Coverage::AfterLoss | Coverage::Partial => return listed,
         };

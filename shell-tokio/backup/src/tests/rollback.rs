@@ -114,3 +114,15 @@ fn forgotten_report_proves_no_rollback_even_after_a_failed_run() {
         assert_eq!(backup.run(OLD, |_| {}).describe_failure(), None);
     }
 }
+
+#[test]
+fn lost_version_stays_although_its_key_was_deleted_or_written_again() {
+    for (listed, kept) in [("4,-", "4,5"), ("4,7", "4,5,7")] {
+        let mut backup = ReportedBackup::roll_back();
+        for _ in 0..5 {
+            let report = backup.run(&format!("a=1 b=2 c=3 d={listed} e=6"), |_| {});
+            assert!(report.describe_failure().is_some());
+            assert_eq!(backup.bench.read_state(report.run)["d"].join(","), kept);
+        }
+    }
+}
