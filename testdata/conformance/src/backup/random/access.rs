@@ -77,6 +77,13 @@ impl AccessCheck<'_> {
         {
             return true;
         }
+        // Consent restores the access to a whole bucket, so also to what a client has put there
+        // since. The backup has no such content, so the restore cannot have brought it.
+        let is_later_upload = old.is_some_and(|it| it.lists_content(content))
+            && !self.outcome.before.files.has_content(content);
+        if self.mandate == Mandate::Consent && is_in_run && is_later_upload {
+            return true;
+        }
         match reader {
             // A permission covers all that the bucket has ever had.
             Reader::Guest(_) => had_access || regains_access,
