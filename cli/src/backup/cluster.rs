@@ -231,7 +231,8 @@ struct VersionPages<'a> {
 impl<'a> VersionPages<'a> {
     fn new(client: &'a Client, bucket: &'a BucketRecord, prefix: &'a str) -> Self {
         let page = Vec::new().into_iter().peekable();
-        let (damaged, after) = (VecDeque::new(), Some(String::new()));
+        let damaged = VecDeque::new();
+        let after = Some(String::new());
         Self { client, bucket, prefix, page, damaged, after, is_bucket_gone: false }
     }
 

@@ -90,7 +90,8 @@ impl BackupDeletion {
             0 => format!("mews backup find {dir} {}", quote(&format!("{}/", self.bucket))),
             // The bucket itself could take old versions only on top of its current ones.
             run if self.is_purge() => {
-                let (bucket, copy) = (quote(&self.bucket), self.name_copy());
+                let bucket = quote(&self.bucket);
+                let copy = self.name_copy();
                 format!("mews restore {dir} --bucket {bucket} --at {run} --to {copy}")
             }
             run => format!("mews restore {dir} --bucket {} --at {run}", quote(&self.bucket)),

@@ -9,7 +9,7 @@ use super::{
 };
 
 /// The names of the lost objects on all pages, and the number of checked versions.
-fn search(store: &mut Store, mut request: Value) -> (Vec<String>, u64) {
+fn list_lost_objects(store: &mut Store, mut request: Value) -> (Vec<String>, u64) {
     let mut names = Vec::new();
     let mut checked = 0;
     loop {
@@ -47,7 +47,7 @@ fn search_checks_only_the_objects_and_versions_of_its_bucket_and_prefix() {
         (json!({ "bucketId": id, "prefix": "a/versioned" }), &all[1..2], 2),
         (json!({ "bucketId": id, "prefix": "c" }), &[], 0),
     ] {
-        let found = search(&mut store, request.clone());
+        let found = list_lost_objects(&mut store, request.clone());
         assert!(found.0 == names && found.1 == checked, "{request}: {found:?}");
     }
 }

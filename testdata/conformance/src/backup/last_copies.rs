@@ -16,7 +16,8 @@ fn change_stopped_node(site: &mut Site, change: impl FnOnce(&Path)) {
 /// A store that has forgotten the second of two runs, with the object `new` and an edit of `a`.
 fn roll_back_store() -> Site {
     let mut site = Site::start();
-    let (backup, image) = (site.path("backup"), site.path("image"));
+    let backup = site.path("backup");
+    let image = site.path("image");
     ["a", "b", "c"].iter().for_each(|key| site.bucket(BUCKET).put(key, b"first"));
     site.run_ok(&["backup", &backup]);
     change_stopped_node(&mut site, |dir| copy_folder(dir, Path::new(&image)));
@@ -95,7 +96,8 @@ fn printed_command_restores_a_purged_history_into_a_new_bucket() {
 #[test]
 fn bucket_that_the_file_of_its_run_lacks_is_restored_by_its_name() {
     let site = Site::start();
-    let (backup, other) = (site.path("backup"), site.path("other"));
+    let backup = site.path("backup");
+    let other = site.path("other");
     site.create_bucket("family").put("photo", b"last copy");
     site.run_ok(&["backup", &backup]);
     site.run_ok(&["bucket", "delete", "family", "--force", "--yes"]);

@@ -27,7 +27,8 @@ fn time_selects_the_last_run_that_had_ended_and_each_printed_time_its_own() {
     let rows: Vec<_> =
         table.lines().skip(1).map(|row| Vec::from_iter(row.split_whitespace())).collect();
     for row in &rows[..4] {
-        let (number, end) = (row[0], row[1]);
+        let number = row[0];
+        let end = row[1];
         expect_plan(end, &format!("as of run {number}, which ended at {end}"));
     }
     assert_eq!(rows[4][1], "-", "{table}");

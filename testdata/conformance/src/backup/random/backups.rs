@@ -116,7 +116,8 @@ impl Story {
                 self.run_backup(&["--confirm-deletion", &bucket], &Interference::default())
             }
             Twist::Turnover => {
-                let (bucket, store) = (self.pick_bucket(), self.node.survey_store());
+                let bucket = self.pick_bucket();
+                let store = self.node.survey_store();
                 self.model.agree(bucket.main_alias(), &store);
                 self.model.turning.push((bucket.clone(), store.cluster_id));
                 self.run_backup(&["--turns-over", bucket.main_alias()], &Interference::default())
@@ -175,7 +176,8 @@ impl Story {
             (self.needs_options, self.needs_repair, self.needs_adoption) = (true, false, false);
             outcome = self.run_mewsd_export();
         }
-        let (before, after) = (&outcome.before.store, &outcome.after.store);
+        let before = &outcome.before.store;
+        let after = &outcome.after.store;
         let mut run = Run::from_surveys(outcome.after.files.find_last_run(), before, after);
         let record = read_run_file(&self.disk.locate_backup(), run.number).unwrap_or_default();
         self.date_run(&mut run, &record);
@@ -196,7 +198,8 @@ impl Story {
     }
 
     fn check_run(&mut self, outcome: &Outcome, known: &Circumstances) -> Result<(), Violation> {
-        let (before, after) = (&outcome.before.store, &outcome.after.store);
+        let before = &outcome.before.store;
+        let after = &outcome.after.store;
         let mut run = Run::from_surveys(outcome.after.files.find_last_run(), before, after);
         let is_recorded = run.number > outcome.before.files.find_last_run();
         let has_ended_early = known.may_end_early && !outcome.is_success();

@@ -132,7 +132,8 @@ impl Node {
     /// Waits until the node's directory names the address of the Admin API.
     fn wait_for_admin(&self) {
         let daemon = &self.site.daemon;
-        let (file, address) = (daemon.dir().join("meta/admin.url"), daemon.admin().to_string());
+        let file = daemon.dir().join("meta/admin.url");
+        let address = daemon.admin().to_string();
         let is_named = || std::fs::read_to_string(&file).is_ok_and(|url| url.contains(&address));
         wait_until("the address of the Admin API", is_named);
     }

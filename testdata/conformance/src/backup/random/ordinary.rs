@@ -56,7 +56,8 @@ impl Story {
             bucket.configure("versioning", VERSIONING);
             bucket.configure("lifecycle", VERSIONS_RULE);
         }
-        let (mut photos, mut replaced) = (Vec::new(), BTreeMap::new());
+        let mut photos = Vec::new();
+        let mut replaced = BTreeMap::new();
         for day in 0..NIGHTS {
             self.use_gallery(day, &mut photos);
             self.use_logs(day);

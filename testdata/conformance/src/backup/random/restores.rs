@@ -57,7 +57,8 @@ impl Story {
 
     fn request_run(&self, run: Option<Run>, options: &[&str]) -> Request {
         let wanted = run.iter().flat_map(|it| it.buckets.clone()).collect();
-        let (path, options) = (self.format_backup_path(), to_strings(options));
+        let path = self.format_backup_path();
+        let options = to_strings(options);
         Request { path, options, run, wanted, uploads: None }
     }
 
@@ -183,7 +184,8 @@ impl Story {
             run.cluster_id == store.cluster_id && !self.is_run_file_damaged(run)
         });
         let runs = if request.run.is_some() { request.run.as_slice() } else { &self.model.runs };
-        let (history, node) = (&self.history, &self.node);
+        let history = &self.history;
+        let node = &self.node;
         let check = AccessCheck { outcome, mandate, runs, knows_buckets, history, node };
         check.check_readers()?;
         if check.has_given_access() {

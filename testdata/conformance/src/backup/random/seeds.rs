@@ -70,7 +70,8 @@ fn play_steps(name: &str, story: &mut Story, steps: &[Step]) {
 /// Plays a story for each input, several at a time, and fails with all that have failed.
 fn play_all<T: Sync>(inputs: &[T], play: impl Fn(&T) -> Story + Sync) -> BTreeSet<Event> {
     let next = AtomicUsize::new(0);
-    let (events, failures) = (Mutex::new(BTreeSet::new()), Mutex::new(Vec::new()));
+    let events = Mutex::new(BTreeSet::new());
+    let failures = Mutex::new(Vec::new());
     let play_rest = || {
         while let Some(input) = inputs.get(next.fetch_add(1, Ordering::Relaxed)) {
             match catch_unwind(AssertUnwindSafe(|| play(input).events)) {
@@ -89,14 +90,16 @@ fn play_all<T: Sync>(inputs: &[T], play: impl Fn(&T) -> Story + Sync) -> BTreeSe
         }
     });
     let failures = failures.into_inner().expect("no story panics with the lock");
-    let (failed, all) = (failures.len(), inputs.len());
+    let failed = failures.len();
+    let all = inputs.len();
     assert!(failures.is_empty(), "{failed} of {all} stories fail:\n{}", failures.join("\n"));
     events.into_inner().expect("no story panics with the lock")
 }
 
 /// Each round shuffles the chapters anew, and deals them to its seeds.
 fn deal_chapters(seed: u64) -> Vec<&'static Chapter> {
-    let (round, place) = (seed / STORIES_PER_ROUND as u64, seed as usize % STORIES_PER_ROUND);
+    let round = seed / STORIES_PER_ROUND as u64;
+    let place = seed as usize % STORIES_PER_ROUND;
     let mut dice = Dice(round);
     let mut deck: Vec<_> = CHAPTERS.iter().collect();
     for last in (1..deck.len()).rev() {
