@@ -12,11 +12,17 @@ use crate::{
     id::{BucketId, Position},
     job::{Job, JobOutcome},
     store::{Op, Table},
-    table::{self, access::BucketRow, key, object, reshard::KeyBound},
+    table::{
+        self,
+        access::{AccessKeyRow, BucketRow, Lww, Permissions, Quotas},
+        key, object,
+        reshard::KeyBound,
+    },
     testing::{
         Req,
         cluster::{Cluster, Delivery, Session},
     },
+    time::Stamp,
     view::Resharding,
 };
 
@@ -415,6 +421,26 @@ fn reshard_does_not_begin_while_a_node_is_down() {
     let verdicts: Vec<_> = (0..GATEWAY).map(|at| cluster.run(at, Job::Reshard)).collect();
     assert!(verdicts.contains(&JobOutcome::Failed));
     assert_eq!(bucket_row(&cluster, 0).reshard, None);
+}
+
+#[test]
+fn reshard_does_not_begin_while_an_owner_key_has_a_quota() {
+    for is_owner in [true, false] {
+        let mut cluster = filled_cluster();
+        let (id, _) =
+            cluster.hosts.iter().find_map(|it| it.store.rows(Table::Counter).next()).unwrap();
+        let id = BucketId::from_slice(id).unwrap();
+        let at = Stamp::from_wall(cluster.now.wall);
+        let quotas = Quotas { max_objects: Some(100), ..Quotas::default() };
+        let mut key = AccessKeyRow { quotas: Lww { at, value: quotas }, ..AccessKeyRow::default() };
+        let granted = Permissions { owner: is_owner, ..Permissions::ALL };
+        key.buckets.insert(id, Lww { at, value: granted });
+        for host in &mut cluster.hosts {
+            host.merge(Table::AccessKey, b"MKtenant", table::encode(&key));
+        }
+        run_everywhere(&mut cluster);
+        assert_eq!(bucket_row(&cluster, 0).reshard.is_none(), is_owner);
+    }
 }
 
 #[test]

@@ -29,19 +29,27 @@ pub async fn write(cx: &Cx, position: Position, batch: Batch) -> Result<Outcome,
     write_to_sets(timer, &sets, &[], |node| cx.commit(node, batch.clone())).await
 }
 
-/// [`write()`], but also waits for the answers of the other replicas, or for their timeouts.
+/// Applies a batch on every holder of `position`. `Refused` means that a guard failed on one of
+/// them.
 ///
 /// # Errors
-/// As [`write()`]'s.
-pub async fn write_and_wait_for_all(
-    cx: &Cx,
-    position: Position,
-    batch: Batch,
-) -> Result<Outcome, PeerError> {
-    let sets = cx.view().ring.write_sets(position);
-    let timer = &mut WriteTimer::for_commit(cx, &sets);
-    let call = |node| cx.commit(node, batch.clone());
-    write_until_decided(timer, &sets, &[], call, |_| false, &mut Vec::new()).await
+/// [`PeerError`] if a holder does not answer in time. Any of them may have applied the batch.
+pub async fn write_to_all(cx: &Cx, position: Position, batch: Batch) -> Result<Outcome, PeerError> {
+    let ring = &cx.view().ring;
+    let timer = &mut WriteTimer::for_commit(cx, &ring.write_sets(position));
+    let mut pending = PendingCalls::new();
+    for node in ring.holders(position) {
+        pending.push(node, cx.commit(node, batch.clone()));
+    }
+    let mut answers = Vec::new();
+    while !pending.is_empty() {
+        let (node, answer) = timer.wait_for_answer(&mut pending, |node| *node).await;
+        match answer? {
+            Outcome::Applied(applied) => answers.push((node, applied)),
+            refused @ Outcome::Refused { .. } => return Ok(refused),
+        }
+    }
+    Ok(merge_outcomes(&answers))
 }
 
 /// Calls every node of `sets` and of `extra_nodes`. Those of `extra_nodes` do not count for

@@ -22,7 +22,13 @@ impl Ring {
         collect_distinct(self.writes.iter().flat_map(|sets| &sets.storage.nodes))
     }
 
-    pub fn find_site(&self, node: NodeId) -> Site {
+    /// Whether any storage node [may lag](Site::may_lag).
+    pub fn has_lagging_site(&self) -> bool {
+        !self.list_zones_ahead().is_empty()
+    }
+
+    /// The zones that have a write quorum of a partition, but not all its copies.
+    fn list_zones_ahead(&self) -> BTreeSet<Option<&String>> {
         let mut ahead = BTreeSet::new();
         for set in self.writes.iter().flat_map(|sets| &sets.sets) {
             let mut copies: BTreeMap<_, usize> = BTreeMap::new();
@@ -32,6 +38,11 @@ impl Ring {
             let alone = set.replicas(Consistency::Consistent).write_quorum()..set.nodes.len();
             ahead.extend(copies.into_iter().filter(|(_, n)| alone.contains(n)).map(|it| it.0));
         }
+        ahead
+    }
+
+    pub fn find_site(&self, node: NodeId) -> Site {
+        let mut ahead = self.list_zones_ahead();
         ahead.remove(&self.zones.get(&node));
         let mut nodes = self.list_storage_nodes();
         nodes.retain(|other| !ahead.contains(&self.zones.get(other)));

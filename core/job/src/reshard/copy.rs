@@ -11,7 +11,7 @@ use mews_base::{
     id::{Position, VersionId},
     time::Stamp,
 };
-use mews_cluster::{effect::PeerError, quorum};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::{
     data::{Target, intent_op},
     index::{self, ListKind},
@@ -337,14 +337,14 @@ impl ShardCopier {
                 offset += u64::from(line.len);
                 let live = BlockRefRow::Live { owner: Some(position) };
                 let reference = vec![Op::merge(key::block_ref(line.block, data), &live)];
-                references.push(commit_quorum(cx, Position::of_block(line.block), reference));
+                references.push(mover.commit_copy(Position::of_block(line.block), reference));
             }
             if references.is_empty() {
                 copy.report_incomplete(mover, Table::BlockList)?;
                 break;
             }
             // The list comes first, because the collection of intents finds references through it.
-            commit_quorum(cx, position, lines).await?;
+            mover.commit_copy(position, lines).await?;
             run_concurrently(CONCURRENT_WRITES, references).await?;
         }
         Ok(CopiedList { position, data, is_referenced: false })
@@ -365,18 +365,20 @@ impl ShardCopier {
             return Ok(());
         }
         let BucketMove { cx, id, .. } = *mover;
-        // A batch must not arrive after a client has deleted its key, and that tombstone is
-        // collected.
-        let deadline = cx.own_time().after(cx.view().config.tombstone_delay / 2);
+        let before = deadline_guard(cx);
         // If another node has finished the slice, this one may have read the tombstones of its
         // cleanup.
         let row = index::read_row_at_shard(cx, (id, &mover.current_row()), self.shard).await?;
         let copied = row.reshard.map_or_default(|reshard| reshard.copied);
         copies.retain(|copy| !copied.covers(copy.target.key()));
-        let before = Guard::Before { deadline };
         let writes = copies.into_iter().map(|copy| copy.write(mover, before.clone())).collect();
         run_concurrently(CONCURRENT_ROWS, writes).await.map(drop)
     }
+}
+
+/// A copy must not arrive after a client has deleted its key, and that tombstone is collected.
+pub(super) fn deadline_guard(cx: &Cx) -> Guard {
+    Guard::Before { deadline: cx.own_time().after(cx.view().config.tombstone_delay / 2) }
 }
 
 /// Separates the object rows that are ordinary writes of one of these versions from the others.
@@ -469,15 +471,7 @@ impl RowCopy {
             guards.extend(block_writer::not_dropped_guards(cx.view(), position, oldest));
         }
         let batch = Batch { guards: guards.clone(), ..Batch::new(cx.now().wall, self.ops) };
-        let ring = &cx.view().ring;
-        let outcome = if ring.holders(position).iter().any(|node| ring.find_site(*node).may_lag) {
-            // A replica refuses a copy that arrives after the end of its slice. Its site would lack
-            // an old object then.
-            quorum::write_and_wait_for_all(cx, position, batch).await?
-        } else {
-            quorum::write(cx, position, batch).await?
-        };
-        match outcome.find_refusal(&guards)? {
+        match mover.write_copy(position, batch).await?.find_refusal(&guards)? {
             None => Ok(()),
             Some(Guard::Unsealed { .. }) => Err(super::lift_seal(mover, position).await),
             // The next run reads the bucket's row again.

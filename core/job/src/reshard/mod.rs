@@ -10,13 +10,14 @@
 
 mod clean;
 mod copy;
+mod probe;
 mod source;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use copy::{CopyPhase, ShardCopier};
 use mews_base::{
-    id::{BucketId, Position, VersionId},
+    id::{BucketId, Position},
     time::{Stamp, Timestamp},
 };
 use mews_cluster::{
@@ -28,20 +29,19 @@ use mews_cluster::{
 };
 use mews_domain::{
     bucket::seal::{self, LiftError},
-    data::intent_op,
     index::{self, ListKind},
     pager::{PAGE_ROWS, Pager},
 };
 use mews_store::{
-    Batch, Guard, Op, Table,
+    Batch, Op, Outcome, Table,
     table::{
         self, CounterRow,
-        access::{BucketRow, Quotas},
+        access::{AccessKeyRow, BucketRow, Quotas},
         key,
         reshard::{KeyBound, Reshard, UNFINISHED_PREFIX},
-        upload::IntentRow,
     },
 };
+use probe::{commit_on_all, probe_holders, probe_nodes};
 
 use crate::{
     JobOutcome,
@@ -51,6 +51,9 @@ use crate::{
 
 /// Old shards that are read or copied at a time.
 const CONCURRENT_SHARDS: usize = 16;
+
+/// The same while a site may lag. All their calls must cross its line before they time out.
+const CONCURRENT_SHARDS_WITH_SITE: usize = 4;
 
 /// Nodes that take over a frozen slice, one after the other, if the first node does not finish it.
 const DEPUTIES: usize = 2;
@@ -87,7 +90,8 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         is_moving |= active
             .is_some_and(|at| view.is_pending(at.after(STALL_TIMEOUT), cx.now(), STALL_TIMEOUT));
         let Some(reshard) = row.reshard.clone() else { continue };
-        let mut mover = BucketMove { cx, config, id, row, reshard: *reshard };
+        let has_lagging_site = view.ring.has_lagging_site();
+        let mut mover = BucketMove { cx, config, id, row, reshard: *reshard, has_lagging_site };
         // One bucket that cannot move does not hold up the others.
         failure = mover.run(slice, may_freeze).await.err().or(failure);
     }
@@ -115,7 +119,8 @@ async fn begin_move(cx: &Cx, config: &Resharding) -> Result<(), PeerError> {
             !row.deleted && row.reshard.is_none() && row.quotas.value == Quotas::default();
         is_free && index::is_outgrown(view, row.shards)
     };
-    if !index::is_outgrown(view, view.config.index_shards) {
+    // A move would need the other site for each slice, although clients do not.
+    if !index::is_outgrown(view, view.config.index_shards) || view.ring.has_lagging_site() {
         return Ok(());
     }
     let mut pager = Pager::local(cx, Table::Counter, key::ALL);
@@ -124,7 +129,9 @@ async fn begin_move(cx: &Cx, config: &Resharding) -> Result<(), PeerError> {
         let counts = table::decode::<CounterRow>(Table::Counter, &value).unwrap_or_default();
         let is_large = counts.objects.max(counts.versions) >= config.objects_min;
         let Some(id) = BucketId::from_slice(&id).filter(|_| is_large) else { continue };
-        if index::read_local_row(cx, id).await?.filter(may_move).is_none() {
+        if index::read_local_row(cx, id).await?.filter(may_move).is_none()
+            || has_owner_with_quota(cx, id).await?
+        {
             continue;
         }
         probe_nodes(cx, id).await?;
@@ -144,6 +151,18 @@ async fn begin_move(cx: &Cx, config: &Resharding) -> Result<(), PeerError> {
     Ok(())
 }
 
+/// Whether the bucket counts towards the quota of an access key, as its old rows would too.
+async fn has_owner_with_quota(cx: &Cx, bucket: BucketId) -> Result<bool, PeerError> {
+    let mut pager = Pager::local(cx, Table::AccessKey, key::ALL);
+    while let Some((_, value)) = pager.next_row().await? {
+        let row: AccessKeyRow = table::decode(Table::AccessKey, &value)?;
+        if !row.deleted && row.permissions(bucket).owner && row.quotas.value != Quotas::default() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// The first number from which `new` shards have other positions than the `old` ones. Payloads and
 /// manifests keep their IDs, so at the same position they would be deleted with the old rows.
 fn find_first_shard(bucket: BucketId, old: u16, new: u16) -> Option<u16> {
@@ -152,31 +171,6 @@ fn find_first_shard(bucket: BucketId, old: u16, new: u16) -> Option<u16> {
     let mut firsts = (Position::FIRST_EVEN_SHARD..Position::VERSIONS_FLAG)
         .step_by(usize::from(Position::FIRST_EVEN_SHARD));
     firsts.find(|first| (*first..first + new).all(|shard| !taken.contains(&position(shard))))
-}
-
-/// Checks that every node answers, has room for rows, and runs a release that knows of moves.
-/// Changes nothing, because the batch is always too late.
-async fn probe_nodes(cx: &Cx, bucket: BucketId) -> Result<(), PeerError> {
-    let stores = IntentRow::writing(cx.view().boot, cx.view().node, None);
-    let batch =
-        Batch::new(cx.now().wall, vec![intent_op(Position(0), VersionId::default(), stores)])
-            .with_guard(Guard::Before { deadline: Timestamp(0) })
-            .with_guard(Guard::Uncopied { bucket, key: Vec::new() });
-    commit_on_all(cx, batch).await
-}
-
-/// Commits a batch on every node with a role.
-async fn commit_on_all(cx: &Cx, batch: Batch) -> Result<(), PeerError> {
-    let nodes = cx.view().ring.members().iter();
-    let calls: Vec<_> = nodes.map(|node| (node, cx.commit(*node, batch.clone()))).collect();
-    for (node, call) in calls {
-        if let Err(error) = call.await {
-            let level = if cx.view().is_up(*node) { log::Level::Warn } else { log::Level::Debug };
-            log::log!(level, "resharding waits for node {node}: {error}");
-            return Err(error);
-        }
-    }
-    Ok(())
 }
 
 /// The keys after the first bound, up to the second.
@@ -192,6 +186,8 @@ struct BucketMove<'a> {
     id: BucketId,
     row: BucketRow,
     reshard: Reshard,
+    /// No move begins with such a site, but a running one must end.
+    has_lagging_site: bool,
 }
 
 impl BucketMove<'_> {
@@ -258,6 +254,22 @@ impl BucketMove<'_> {
         quorum::write_full_copy_at(self.cx, &positions, self.progress_batch()).await.map(drop)
     }
 
+    /// Writes a part of a copy. A site that may lag must have it too: it has the original, and
+    /// would lose an old object if the primary zone were lost before its next sync.
+    async fn write_copy(&self, position: Position, batch: Batch) -> Result<Outcome, PeerError> {
+        if self.has_lagging_site {
+            quorum::write_to_all(self.cx, position, batch).await
+        } else {
+            quorum::write(self.cx, position, batch).await
+        }
+    }
+
+    /// [`Self::write_copy`] for changes without guards.
+    async fn commit_copy(&self, position: Position, ops: Vec<Op>) -> Result<(), PeerError> {
+        let batch = Batch::new(self.cx.now().wall, ops);
+        self.write_copy(position, batch).await.map(Outcome::assert_applied)
+    }
+
     fn create_copiers(&self) -> Vec<ShardCopier> {
         (0..self.row.shards).map(ShardCopier::new).collect()
     }
@@ -313,7 +325,13 @@ impl BucketMove<'_> {
         // A deleted bucket has no keys left in its old shards.
         while self.reshard.copied < end && !self.row.deleted {
             let part = self.slice_end((&self.reshard.copied, &end)).await?;
-            self.copy_shards(&mut copiers, &part, CopyPhase::Write).await?;
+            if let Err(error) = self.copy_shards(&mut copiers, &part, CopyPhase::Write).await {
+                // A quorum still works, and the failure may repeat for as long as the site is away.
+                if self.has_lagging_site {
+                    self.drop_unused_lists(copiers).await;
+                }
+                return Err(error);
+            }
             self.reshard.copied = part;
         }
         self.reshard.copied = end.clone();
@@ -334,10 +352,15 @@ impl BucketMove<'_> {
         end: &KeyBound,
         phase: CopyPhase,
     ) -> Result<(), PeerError> {
+        let mut concurrent = CONCURRENT_SHARDS;
+        if self.has_lagging_site {
+            probe_holders(self.cx, self.id).await?;
+            concurrent = CONCURRENT_SHARDS_WITH_SITE;
+        }
         let keys = (&self.reshard.copied, end);
         let shards =
             copiers.iter_mut().map(|copier| copier.copy_slice(self, keys, phase)).collect();
-        run_concurrently(CONCURRENT_SHARDS, shards).await.map(drop)
+        run_concurrently(concurrent, shards).await.map(drop)
     }
 
     /// Drops the copied block lists that no row has named.
@@ -411,6 +434,10 @@ impl BucketMove<'_> {
             self.has_passed(self.cx.view().config.block_delay * OLD_ROW_DELAY_FACTOR, since);
         if expiring <= cleaned || !is_due || !is_cluster_stable(self.cx.view()) {
             return Ok(false);
+        }
+        if self.has_lagging_site {
+            // A site that has missed the progress would find the tombstones instead of the copies.
+            commit_on_all(self.cx, self.progress_batch()).await?;
         }
         let end = self.slice_end((&cleaned, &expiring)).await?;
         let shards = (0..self.row.shards).map(|shard| self.clean_shard(shard, (&cleaned, &end)));

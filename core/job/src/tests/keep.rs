@@ -1,10 +1,7 @@
 //! A site keeps its old data while it lags behind the primary zone, and restores it after the loss
 //! of that zone.
 
-use mews_cluster::{
-    problem::code,
-    view::{PART_MIN, Resharding},
-};
+use mews_cluster::{problem::code, view::PART_MIN};
 use mews_core::testing::Req;
 use mews_store::kept;
 use serde_json::{Value, json};
@@ -415,30 +412,4 @@ fn kept_objects_are_listed_and_named_in_the_plan_of_a_recovery() {
     for part in ["1 overwritten", "1 deleted", "`mews kept restore`"] {
         assert!(plan.contains(part), "{plan}");
     }
-}
-
-#[test]
-fn resharding_waits_until_a_distant_site_has_the_moved_objects() {
-    let mut cluster = two_sites();
-    for host in &mut cluster.hosts {
-        let config = &mut host.view_mut().config;
-        config.index_shards = 1;
-        config.resharding = Some(Resharding { objects_min: 1, shards: 8, ..Resharding::default() });
-    }
-    cluster.expect_ok(0, Req::new("DELETE", "/bucket"));
-    cluster.expect_ok(0, Req::put("/bucket", ""));
-    for number in 0..8 {
-        cluster.put_at_primary(&format!("key-{number}"), vec![number]);
-    }
-    cluster.set_network(|call| {
-        let is_copy = call.effect.starts_with("Commit") && call.effect.contains("object");
-        if is_copy && SITE.contains(&call.to) {
-            Delivery::Slow(Duration::from_secs(4))
-        } else {
-            Delivery::Answered
-        }
-    });
-    (0..2).for_each(|_| cluster.run_each(&ALL, &[Job::Reshard]));
-    let rows: usize = SITE.iter().map(|at| cluster.hosts[*at].count(Table::Object)).sum();
-    assert_eq!(rows, 2 * 8, "each object in its old and in its new shard");
 }

@@ -36,6 +36,7 @@ mod recovering_holder;
 mod recovery;
 mod repair;
 mod request_crashes;
+mod reshard_sites;
 mod restoring_node;
 mod returned_buckets;
 mod returning_node;
