@@ -152,7 +152,7 @@ impl Upload {
     pub async fn close(&self, cx: &Cx) -> Result<bool, PeerError> {
         let closed = self.merge_op(&UploadRow::Closed { etag: None });
         let batch = Batch::new(cx.now().wall, vec![closed]).with_guard(self.open_guard(cx.view()));
-        let outcome = quorum::write(cx, self.target.position, batch).await?;
+        let outcome = quorum::write_for_client(cx, self.target.position, batch).await?;
         Ok(matches!(outcome, Outcome::Applied(_)))
     }
 }

@@ -62,6 +62,8 @@ pub enum PlantedFault {
     /// The deletion of a current version promotes the next one without regard to the conditional
     /// writes that replicas have accepted.
     BlindPromotion,
+    /// Requests take every node for connected, and so send writes that cannot succeed.
+    HiddenIsolation,
     /// Reads do not repair stale replicas.
     NoReadRepair,
     /// All requests claim to use the newest layout.
@@ -236,7 +238,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 76] = [
+    pub const CLUSTER: [Self; 77] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -280,6 +282,7 @@ impl PlantedFault {
         Self::NoReshardFreeze,
         Self::ForgedLevel,
         Self::BlindPromotion,
+        Self::HiddenIsolation,
         Self::ForgottenBan,
         Self::NoHearing,
         Self::AlwaysHealthy,
@@ -346,6 +349,7 @@ impl PlantedFault {
             Self::IgnoredPromises => "promises",
             Self::LostClaims => "claims",
             Self::BlindPromotion => "blind-promotion",
+            Self::HiddenIsolation => "hidden-isolation",
             Self::NoReadRepair => "read-repair",
             Self::ForgedLayout => "outdated",
             Self::BlindOffload => "offload",

@@ -103,6 +103,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::LostEvents
         | PlantedFault::ForgedLevel
         | PlantedFault::BlindPromotion
+        | PlantedFault::HiddenIsolation
         | PlantedFault::ForgottenBan
         | PlantedFault::NoHearing
         | PlantedFault::AssumedCopies

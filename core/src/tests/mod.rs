@@ -31,6 +31,7 @@ mod promotions;
 mod proposals;
 mod ranges;
 mod read_repair;
+mod refused_writes;
 mod reshard;
 mod round_trips;
 mod schedules;

@@ -24,6 +24,7 @@ use mews_store::{
 };
 
 use super::{
+    client_write::write_for_client_until_decided,
     read::read_and_repair,
     timer::WriteTimer,
     unsynced::read_unsynced_stamps,
@@ -71,6 +72,9 @@ pub fn has_late_replica(view: &View, position: Position) -> bool {
 /// Any row that supersedes the new one is therefore concurrent, and may count as the later write.
 /// No client sees these rows, so they need no repair.
 ///
+/// The read asks a write quorum, although fewer replicas would find those rows. If the late replica
+/// is needed and silent, the request then fails before any replica has its row.
+///
 /// # Errors
 /// [`PeerError`] if too few replicas answer, or a row does not decode.
 pub async fn read_stamps(
@@ -80,8 +84,15 @@ pub async fn read_stamps(
 ) -> Result<Vec<Stamp>, PeerError> {
     let mut stamps = read_unsynced_stamps(cx, position, &row_keys, ObjectRow::stamp).await?;
     let read = Read::Get(row_keys.into_iter().map(|key| (Table::Object, key)).collect());
-    let needed = count_overlap(cx.view().ring.replicas(position));
-    let answer = read_and_repair(cx, position, read, needed, &[]).await?;
+    let replicas = cx.view().ring.replicas(position);
+    let ask = |needed| read_and_repair(cx, position, read.clone(), needed, &[]);
+    let answer = match ask(replicas.write_quorum()).await {
+        // A recovering replica refuses reads, but accepts the write.
+        Err(PeerError::Syncing) if count_overlap(replicas) < replicas.write_quorum() => {
+            ask(count_overlap(replicas)).await?
+        }
+        answer => answer?,
+    };
     let values = answer.expect("no guards, so none is refused").into_values();
     for (stamp, value) in stamps.iter_mut().zip(values) {
         if let Some(value) = value {
@@ -97,7 +108,7 @@ pub(super) fn count_overlap(set: Replicas<'_>) -> usize {
 }
 
 /// Writes an object row, and the rows that belong to it, for a writer that writes again if its row
-/// is not the latest.
+/// is not the latest. It is sent as by [`write_for_client`](super::write_for_client).
 ///
 /// # Errors
 /// As [`write()`](super::write())'s.
@@ -128,9 +139,7 @@ pub async fn write_each_as_latest(
         |answers: &[(NodeId, Applied)]| !of_each(answers).contains(&LatestWrite::Undecided);
     let mut answers = Vec::new();
     let began = cx.now().mono;
-    let call = |node| cx.commit(node, batch.clone());
-    let timer = &mut WriteTimer::for_commit(cx, &sets);
-    Ok(match write_until_decided(timer, &sets, &[], call, is_decided, &mut answers).await? {
+    Ok(match write_for_client_until_decided(cx, &sets, &batch, is_decided, &mut answers).await? {
         Outcome::Refused { guard } => vec![LatestWrite::Refused { guard }; rows.len()],
         Outcome::Applied(_) => {
             // By then, a replica may have forgotten that it once had the row (`store::replaced`).

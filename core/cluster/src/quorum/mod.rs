@@ -10,6 +10,7 @@ mod ballot;
 mod beyond_one;
 mod blocks;
 mod claim;
+mod client_write;
 mod confirmed_rows;
 mod digests;
 mod edit;
@@ -37,6 +38,7 @@ pub use claim::{
     ClaimOutcome, ClaimQuorum, GrantedClaim, Proposal, ProposalOutcome, claim_key, propose_row,
     write_back_latest,
 };
+pub use client_write::write_for_client;
 pub use confirmed_rows::{ConfirmedRows, list_confirmed_rows};
 pub use edit::{edit_row, get_confirmed_row};
 pub use full_copy::{

@@ -139,7 +139,7 @@ pub async fn commit_body(
         }
         None => {
             let batch = Batch { guards, ..Batch::new(cx.now().wall, ops) };
-            quorum::write(cx, position, batch).await
+            quorum::write_for_client(cx, position, batch).await
         }
     }
 }

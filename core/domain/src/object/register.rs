@@ -16,7 +16,7 @@ use mews_cluster::{
     task::{Cx, Reason},
 };
 use mews_store::{
-    Guard, Op, Read, Table,
+    Batch, Guard, Op, Read, Table,
     claim::WRITE_DURATION_MAX,
     table::{
         key,
@@ -208,8 +208,13 @@ impl RowRegister<'_> {
         let alive = Guard::NotDeleted { table: Table::Bucket, key: target.bucket.0.to_vec() };
         // The bucket's rules were checked when the replicas accepted the row.
         let target = &Target { rules_stamp: None, ..target.clone() };
-        let written = row::write_lifting_seal(cx, target, content, vec![alive], &ops).await?;
-        written.map_err(|_| ObjectError::BucketDeleted(self.bucket.to_owned()))
+        // The row takes effect even if this write fails, so no replica has to be spared.
+        let send = |guards| {
+            let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.clone()) };
+            quorum::write(cx, target.position, batch)
+        };
+        let written = row::send_lifting_seal(cx, target, content, vec![alive], send).await?;
+        written.map(drop).map_err(|_| ObjectError::BucketDeleted(self.bucket.to_owned()))
     }
 }
 

@@ -448,14 +448,14 @@ async fn commit_attempt(
                     let Batch { guards, ops, .. } = batch;
                     block_writer::commit_body(cx, target.position, data, guards, ops).await
                 }
-                None => quorum::write(cx, target.position, batch).await,
+                None => quorum::write_for_client(cx, target.position, batch).await,
             }
         }
     };
     send_lifting_seal(cx, target, &write.content, guards, send).await
 }
 
-/// Writes `ops`, which hold a row with this content, like `send_lifting_seal`.
+/// Writes `ops`, which hold a client's row with this content, like `send_lifting_seal`.
 pub async fn write_lifting_seal(
     cx: &Cx,
     target: &Target,
@@ -465,7 +465,7 @@ pub async fn write_lifting_seal(
 ) -> Result<Result<(), Guard>, ObjectError> {
     let send = |guards| {
         let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.to_vec()) };
-        quorum::write(cx, target.position, batch)
+        quorum::write_for_client(cx, target.position, batch)
     };
     Ok(send_lifting_seal(cx, target, content, guards, send).await?.map(drop))
 }
@@ -473,7 +473,7 @@ pub async fn write_lifting_seal(
 /// Sends a row with these guards, and one against outdated bucket rules. If the bucket's seal
 /// refuses it, lifts the seal and retries. The inner error is the one of `guards` that has refused
 /// it.
-async fn send_lifting_seal<T: Refusable, F: Future<Output = Result<T, PeerError>>>(
+pub(super) async fn send_lifting_seal<T: Refusable, F: Future<Output = Result<T, PeerError>>>(
     cx: &Cx,
     target: &Target,
     content: &Content,

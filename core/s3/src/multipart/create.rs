@@ -56,7 +56,7 @@ pub(crate) async fn create_multipart_upload(cx: &Cx, call: &S3Call) -> Result<Re
     let document = xml::to_xml("InitiateMultipartUploadResult", &created)?;
     let alive = call.bucket().exists_guard(cx.view(), upload.target.position);
     let batch = Batch::new(cx.now().wall, vec![upload.merge_op(&row)]).with_guard(alive);
-    match quorum::write(cx, upload.target.position, batch).await? {
+    match quorum::write_for_client(cx, upload.target.position, batch).await? {
         Outcome::Applied(_) => {}
         Outcome::Refused { .. } => return Err(no_such_bucket(&call.bucket().name)),
     }

@@ -536,7 +536,7 @@ async fn delete_once<'a>(
     let stamps = quorum::read_stamps(cx, position, row_keys).await?;
     let attempts = stamps.into_iter().map(|seen| WriteAttempt::next(cx, None, seen));
     let attempts: Vec<_> = live.iter().copied().zip(attempts).collect();
-    let outcome = quorum::write(cx, position, build_deletions(cx, &attempts)).await?;
+    let outcome = quorum::write_for_client(cx, position, build_deletions(cx, &attempts)).await?;
     if let (Outcome::Refused { .. }, Some((_, target))) = (&outcome, live.first()) {
         return Err(row::outdated_rules_error(cx, target).await.into());
     }

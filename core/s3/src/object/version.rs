@@ -185,7 +185,7 @@ pub(crate) async fn delete_by_id(
         let mut guards = vec![call.bucket().exists_guard(cx.view(), position)];
         guards.extend(target.rules_guard());
         let batch = Batch { guards: guards.clone(), ..Batch::new(cx.now().wall, ops) };
-        match quorum::write(cx, position, batch).await?.find_refusal(&guards)? {
+        match quorum::write_for_client(cx, position, batch).await?.find_refusal(&guards)? {
             None => {}
             Some(Guard::Rules { .. }) => {
                 return Err(row::outdated_rules_error(cx, target).await.into());

@@ -38,6 +38,9 @@ impl Clients {
             && response.body.starts_with(b"<?xml")
             && String::from_utf8_lossy(&response.body).contains("<Error>");
         if status >= 500 || failed {
+            if response.was_isolated {
+                self.record_unsent_writes(request, &pending);
+            }
             // Other writers may keep a conditional write from learning its outcome.
             let contended = matches!(
                 pending.s3_op,
@@ -99,6 +102,13 @@ impl Clients {
             self.errors.push(format!("request {request}: {error}"));
         }
         Some(client)
+    }
+
+    /// A host without a write quorum refuses a write before it sends it, so no read may show it.
+    fn record_unsent_writes(&mut self, request: u64, pending: &PendingRequest) {
+        let now = self.timeline.tick();
+        self.timeline.tags.record_response(request, false, false, now);
+        pending.writes.iter().for_each(|write| self.timeline.record_refusal(write));
     }
 
     /// Checks the answer to a request of no particular client against the model.

@@ -29,6 +29,8 @@ pub struct HttpResponse {
     pub complete: bool,
     /// Only for the checkers: the reads before the head that a damaged row has failed.
     pub(crate) damaged_reads: usize,
+    /// Only for the checkers: the host had no write quorum throughout the request.
+    pub(crate) was_isolated: bool,
 }
 
 impl HttpResponse {

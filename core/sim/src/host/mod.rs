@@ -12,6 +12,7 @@ mod disks;
 mod downloads;
 mod history;
 mod http;
+mod isolation;
 mod offers;
 mod options;
 mod peers;
@@ -145,6 +146,8 @@ struct RunningTask {
     timeout_at: Option<Instant>,
     method: Method,
     damaged_reads: usize,
+    /// Set for a request whose host has had no write quorum at any of its effects.
+    isolation: Option<isolation::Isolation>,
 }
 
 /// The HTTP method of a task, as far as planted faults depend on it.

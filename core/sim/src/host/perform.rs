@@ -39,6 +39,10 @@ impl Host {
         let given = self.process().pending_effects.remove(&(task, id));
         let Some((mut effect, origin)) = given else { return };
         world.stats.effects += 1;
+        let Process { tasks, node, .. } = self.process();
+        if let Some(running) = tasks.get_mut(&task) {
+            running.isolation.take_if(|isolation| isolation.has_ended(node));
+        }
         if let Effect::At(
             _,
             PeerEffect::Commit(batch) | PeerEffect::StoreBlock { then: batch, .. },

@@ -5,12 +5,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use mews_core::{
     admin::auth::Tokens,
     daemon::{start::check_lost_ban, startup::StartupError},
-    node::{Contact, Node, SavedState, Setup},
+    node::{self, Contact, Node, SavedState, Setup},
     service::Service,
 };
 
 use super::{
-    ADMIN_TOKEN, ClientEvent, FailedStart, Host, Installation, Process, TaskKind, data_dirs, start,
+    ADMIN_TOKEN, ClientEvent, FailedStart, Host, Installation, Process, TaskKind, data_dirs,
+    isolation::IsolationHider, start,
 };
 use crate::{
     fault::PlantedFault,
@@ -66,8 +67,13 @@ impl Host {
             return Err(refusal.into());
         }
         let service = Service::new(Tokens::new(Some(ADMIN_TOKEN), None));
-        let node = Node::new(setup, Arc::new(service), self.now(world))
-            .map_err(StartupError::explained)?;
+        let service: Arc<dyn node::Service> =
+            if self.options.fault == Some(PlantedFault::HiddenIsolation) {
+                Arc::new(IsolationHider(service))
+            } else {
+                Arc::new(service)
+            };
+        let node = Node::new(setup, service, self.now(world)).map_err(StartupError::explained)?;
         self.process = Some(Process {
             db,
             files,

@@ -13,7 +13,7 @@ use mews_core::{
 
 use super::{
     ClientEvent, Host, HostEvent, HttpResponse, Method, OPERATOR, RunningTask, SentRequest,
-    TaskKind,
+    TaskKind, isolation::Isolation,
 };
 use crate::{
     body::IncomingBody,
@@ -93,6 +93,8 @@ impl Host {
         let number = self.next_task;
         self.next_task += 1;
         task.start(self.now(world));
+        let may_write = matches!(kind, TaskKind::Request(_)) && method != Method::Read;
+        let isolation = if may_write { Isolation::find(&self.process().node) } else { None };
         let running = RunningTask {
             task,
             kind,
@@ -103,6 +105,7 @@ impl Host {
             timeout_at: None,
             method,
             damaged_reads: 0,
+            isolation,
         };
         self.process().tasks.insert(number, running);
         self.drain_task(world, number);
@@ -293,8 +296,9 @@ impl Host {
         let origin = running.task.origin();
         match running.kind {
             TaskKind::Request(request) => {
+                let was_isolated = running.isolation.is_some();
                 let response = running.response.filter(|_| !running.is_client_gone);
-                let response = response.map(HttpResponse::close);
+                let response = response.map(|it| HttpResponse { was_isolated, ..it.close() });
                 let status = response.as_ref().map_or(0, |response| response.head.status);
                 world.trace.record(now.mono, format_args!("request {request} answered: {status}"));
                 world.client_events.push_back(ClientEvent::Response(request, response));
@@ -345,6 +349,7 @@ impl Host {
                     body,
                     complete,
                     damaged_reads: running.damaged_reads,
+                    was_isolated: false,
                 });
             }
             Effect::Record(record) => self.append_record(record),

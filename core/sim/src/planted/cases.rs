@@ -102,7 +102,7 @@ const fn in_undo_attacks(fault: PlantedFault, property: &'static str) -> FaultCa
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 104] = [
+pub const ALL: [FaultCase; 105] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -310,6 +310,7 @@ pub const ALL: [FaultCase; 104] = [
             ("night", "no"),
         ],
     ),
+    in_script(PlantedFault::HiddenIsolation, scripts::reads::READS_OF_REFUSED_WRITE),
     in_cluster(PlantedFault::ForgottenBan, &[("theft", "yes")]),
     in_cluster(PlantedFault::NoHearing, &[("theft", "yes")]),
     in_cluster(

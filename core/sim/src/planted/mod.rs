@@ -5,6 +5,7 @@
 //! | checker | where | proven by |
 //! |---|---|---|
 //! | each key is linearizable, and each write takes effect once | `KeyTimeline::find_violations` | quorum-of-one, recovering, starts, outdated, read-repair, copy-place, freeze |
+//! | a write that was refused before sending is never read | `host::isolation`, `KeyTimeline::find_violations` | hidden-isolation |
 //! | no acknowledged change of tags lost | `TagTimeline::find_violations` | marks |
 //! | no acknowledged object lost, nothing broken | `Stress::read_all` | fencing |
 //! | no resurrection | `KeyTimeline::find_violations` | early-forget |

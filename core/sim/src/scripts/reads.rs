@@ -47,6 +47,31 @@ fn overtake_write(stress: &mut Stress) -> Result<(), String> {
     read_without_host(stress, 0, [1, 2])
 }
 
+/// Of two copies, one has been disconnected for a while. A write at the other one gets 503.
+pub(crate) const READS_OF_REFUSED_WRITE: Script = Script {
+    lines: &[
+        ("replication", "2"),
+        ("hosts", "2"),
+        ("zones", "1"),
+        ("gateways", "0"),
+        ("spare", "0"),
+    ],
+    run: read_refused_write,
+};
+
+fn read_refused_write(stress: &mut Stress) -> Result<(), String> {
+    let first = send_put(stress, 0, TestContent { number: 1_001, len: 21 });
+    wait_for_response(stress, first)?;
+    partition_hosts(stress, &[0], &[1]);
+    wait(stress, 30 * SECOND)?;
+    let refused = send_put(stress, 0, TestContent { number: 1_002, len: 22 });
+    wait_for_response(stress, refused)?;
+    stress.cluster.net.heal(&mut stress.cluster.world);
+    wait(stress, 60 * SECOND)?;
+    let read = send_request(stress, 0, ClientRequest::Get(KEY.to_owned()));
+    wait_for_response(stress, read)
+}
+
 /// Reads at host 1, which must be one of the `others`.
 fn read_without_host(stress: &mut Stress, away: usize, others: [usize; 2]) -> Result<(), String> {
     partition_hosts(stress, &[away], &others);
