@@ -25,6 +25,7 @@ pub mod meta;
 pub mod notification;
 pub mod object;
 pub mod pager;
+pub mod pages;
 pub mod policy;
 pub mod quota;
 pub mod recent_cache;

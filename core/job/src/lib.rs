@@ -32,7 +32,6 @@ mod lifecycle;
 mod orphans;
 mod outcome;
 mod pacing;
-mod pages;
 pub mod pass;
 mod queue;
 mod quotas;

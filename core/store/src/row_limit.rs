@@ -1,4 +1,4 @@
-//! How many random rows a job may touch in one step, judged by the duration of its last steps.
+//! How many random rows a task may touch in one step, judged by the duration of its last steps.
 //!
 //! A random row costs microseconds in the page cache or on an SSD, and two seeks on a hard disk.
 //! No fixed number suits both, so the limit starts small and follows the measured speed.

@@ -1,4 +1,4 @@
-//! The sizes of a job's pages of random rows. They belong to the task, so that all its concurrent
+//! The sizes of pages of random rows. They belong to the task, so that all its concurrent
 //! and successive steps learn from each other, and each run starts small.
 
 use std::time::Duration;

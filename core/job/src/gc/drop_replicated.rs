@@ -19,6 +19,7 @@ use mews_domain::{
     data::{Target, drop_reference_op, intent_op},
     object::{ObjectError, register},
     pager::{Pager, Paging},
+    pages::split_into_pages,
 };
 use mews_store::{
     Batch, Op, Read, Table,
@@ -36,7 +37,6 @@ use super::{
 };
 use crate::{
     pacing::{rest_after_page, run_concurrently},
-    pages::split_into_pages,
     rows::{commit_local, commit_quorum, get_row, remove_op},
 };
 

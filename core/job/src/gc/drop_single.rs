@@ -6,6 +6,7 @@ use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::PageKi
 use mews_domain::{
     data::drop_reference_op,
     pager::{PAGE_ROWS, Pager, Paging},
+    pages::PageTimer,
 };
 use mews_store::{
     Table,
@@ -15,7 +16,6 @@ use mews_store::{
 use super::{drop_replicated::DataRef, veto::Permit};
 use crate::{
     pacing::{rest_after_page, run_concurrently},
-    pages::PageTimer,
     rows::{commit_quorum, remove_op},
 };
 

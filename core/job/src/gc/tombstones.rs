@@ -18,7 +18,7 @@ use mews_cluster::{
     task::{Cx, PageKind},
     view::OwnTime,
 };
-use mews_domain::pager::Pager;
+use mews_domain::{pager::Pager, pages::split_into_pages};
 use mews_store::{
     Batch, Op, Read, Table,
     digest::{self, CompareQuery, RowHash, RowKey},
@@ -28,7 +28,6 @@ use mews_store::{
 use crate::{
     facts::offload_progress::{PROGRESS_ROW, Phase},
     pacing::{backoff_since, run_concurrently},
-    pages::split_into_pages,
     rows::{malformed_key, parse_position, remove_op},
 };
 

@@ -12,6 +12,7 @@ use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::PageKi
 use mews_domain::{
     meta::{self, MetaRows},
     pager::{PAGE_ROWS, Pager, ScanSource, page_limit},
+    pages::split_into_pages,
 };
 use mews_store::{
     Op, Rows, StoreError, Stored, Table,
@@ -32,7 +33,6 @@ use super::{
 };
 use crate::{
     pacing::rest_after_page,
-    pages::split_into_pages,
     rows::{commit_if_unchanged, commit_local, parse_position, remove_op},
 };
 

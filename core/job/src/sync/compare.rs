@@ -9,7 +9,7 @@ use mews_base::{
 use mews_cluster::{
     effect::PeerError, node::pace::WorkKind, quorum, task::PageKind, view::SyncLimits,
 };
-use mews_domain::meta;
+use mews_domain::{meta, pages::split_into_pages};
 use mews_store::{
     Guard, Op, StoreError, Table,
     digest::{
@@ -25,7 +25,6 @@ use mews_store::{
 use super::{SyncError, SyncRun};
 use crate::{
     pacing::{run_concurrently, yield_to_requests},
-    pages::split_into_pages,
     rows::commit_if,
 };
 

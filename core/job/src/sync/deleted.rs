@@ -39,7 +39,10 @@ use mews_cluster::{
     task::{PageKind, Reason},
     view::{Consistency, View},
 };
-use mews_domain::pager::{PAGE_ROWS, Pager};
+use mews_domain::{
+    pager::{PAGE_ROWS, Pager},
+    pages::split_into_pages,
+};
 use mews_store::{
     Batch, Guard, Op, Outcome, Rows, Stored, Table,
     digest::{CompareQuery, RowHash, RowKey, SHARDED_TABLES},
@@ -67,7 +70,6 @@ use crate::{
         remains::{DataRemains, read_remains},
     },
     pacing::{rest_after_page, run_concurrently},
-    pages::split_into_pages,
     row_origin,
     rows::{commit_local, remove_op},
 };

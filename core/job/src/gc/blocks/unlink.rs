@@ -7,7 +7,7 @@ use mews_cluster::{
     node::pace::WorkKind,
     task::{Cx, PageKind},
 };
-use mews_domain::pager::Pager;
+use mews_domain::{pager::Pager, pages::split_into_pages};
 use mews_store::{
     Batch, Op, Outcome, StoreError, Table,
     block::{chore::BlockChore, status::DiskState},
@@ -18,7 +18,6 @@ use crate::{
     JobOutcome,
     gc::veto::{Deletion, Permit},
     pacing::rest_after_page,
-    pages::split_into_pages,
     pass::RowPass,
     rows::{commit_local, is_database_failure, remove_op},
 };

@@ -1,7 +1,7 @@
 //! Pages of random rows, whose size follows the speed of the disk: see [`RowLimit`].
 //!
-//! The writer admits at least one batch of a job, whatever its size. So a job must keep each batch
-//! short, or requests would wait for it.
+//! The writer never splits a batch. So a job or a request with many rows must keep each batch
+//! short, or other requests would wait for it.
 //!
 //! [`RowLimit`]: mews_store::row_limit::RowLimit
 
@@ -12,20 +12,20 @@ use mews_cluster::task::{Cx, PageKind};
 
 /// Sizes and times one page.
 #[derive(Clone, Copy)]
-pub(crate) struct PageTimer<'a> {
+pub struct PageTimer<'a> {
     cx: &'a Cx,
     kind: PageKind,
     began: Instant,
 }
 
 impl<'a> PageTimer<'a> {
-    pub(crate) fn begin(cx: &'a Cx, kind: PageKind) -> Self {
+    pub fn begin(cx: &'a Cx, kind: PageKind) -> Self {
         Self { cx, kind, began: cx.now().mono }
     }
 
     /// Adapts the size of the next page. The round trip does not count, because it says nothing
     /// about a disk.
-    pub(crate) fn end(self, rows: usize) {
+    pub fn end(self, rows: usize) {
         let Self { cx, kind, began } = self;
         let is_asked = |node: &NodeId| kind.node.is_none_or(|asked| asked == *node);
         let peers = cx.view().peers.iter().filter(|(node, peer)| peer.up && is_asked(node));
@@ -36,12 +36,12 @@ impl<'a> PageTimer<'a> {
 
 /// Splits `items` into pages. The time until the request for the next page counts as the duration
 /// of a page, so the body of the loop should contain nothing but its read or commit.
-pub(crate) fn split_into_pages<'a, T>(cx: &'a Cx, kind: PageKind, items: &'a [T]) -> Pages<'a, T> {
+pub fn split_into_pages<'a, T>(cx: &'a Cx, kind: PageKind, items: &'a [T]) -> Pages<'a, T> {
     Pages { cx, kind, rest: items, last: None }
 }
 
 /// See [`split_into_pages`].
-pub(crate) struct Pages<'a, T> {
+pub struct Pages<'a, T> {
     cx: &'a Cx,
     kind: PageKind,
     rest: &'a [T],
