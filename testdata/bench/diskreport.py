@@ -80,11 +80,16 @@ class Goal:
 
 
 DELETIONS = ("deletion", "deletion three")
+KEY_ORDERS = ("adjacent", "scattered")
 GOALS = [
     Goal("a PUT during a mass deletion waits for under 200 seeks of reads", DELETIONS, lambda each: each["films"]["put_seeks"],
          operator.lt, 200, "{:.0f}"),
     Goal("no disk is `hung` meanwhile, and no PUT fails", DELETIONS, lambda each: each["films"]["is_hung"] + each["films"]["refusals"],
          operator.lt, 1, "{} errors"),
+    Goal("a PUT beside `DeleteObjects` waits for under 200 seeks of reads", DELETIONS,
+         lambda each: max(each[keys]["put_seeks"] for keys in KEY_ORDERS), operator.lt, 200, "{:.0f}"),
+    Goal("no disk is `hung` meanwhile, and neither request fails", DELETIONS,
+         lambda each: sum(each[keys]["is_hung"] + each[keys]["refusals"] for keys in KEY_ORDERS), operator.lt, 1, "{} errors"),
     Goal("the scrub keeps 20 % of its speed beside a light client", ("scrub",), compute_scrub_share, operator.ge, 20, "{:.0f} %"),
     Goal("a download keeps 60 % of its speed beside the scrub", ("scrub",), compute_download_share, operator.ge, 60, "{:.0f} %"),
     Goal("a start with an added disk examines no more files than a later one", ("chores",),
@@ -157,7 +162,7 @@ def format_figures(results: Results) -> str:
         "films: flushes": format_figure("{:,.0f}", "films", "work", "flushes"),
         "films: bytes written": lambda each: format_bytes(each["films"]["work"]["written_bytes"]),
     }
-    for case in ("adjacent", "scattered"):
+    for case in KEY_ORDERS:
         deletion[f"{case} keys: seeks during the worst PUT"] = partial(format_wait, case)
         deletion[f"{case} keys: errors"] = partial(format_trouble, case)
         deletion[f"{case} keys: duration of `DeleteObjects`"] = format_figure("{:.1f} s", case, "seconds")

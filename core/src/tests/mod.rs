@@ -9,6 +9,7 @@ mod conditional_races;
 mod copies;
 mod copy_trips;
 mod dates;
+mod delete_pages;
 mod deleted_keys;
 mod deletion;
 mod deletion_race;

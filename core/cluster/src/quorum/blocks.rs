@@ -17,7 +17,7 @@ use super::{
     hedged::{PendingCalls, max_rtt, order_for_read},
     slow_lines,
     timer::WriteTimer,
-    write::{write, write_or_give_up, write_to_sets},
+    write::{write, write_or_give_up, write_rtt, write_to_sets},
 };
 use crate::{
     effect::PeerError,
@@ -73,11 +73,9 @@ pub async fn release_refused_block(cx: &Cx, block: Hash) {
     }
 }
 
-/// The round-trip time of [`store_block`]: to the farthest node of the nearest write quorum.
+/// The round-trip time of [`store_block`].
 pub fn store_rtt(view: &View, hash: Hash) -> Duration {
-    let sets = view.ring.write_sets(Position::of_block(hash));
-    let nearest = sets.iter().flat_map(|set| set.nodes.iter().take(set.write_quorum()));
-    max_rtt(view, nearest.copied())
+    write_rtt(view, Position::of_block(hash))
 }
 
 /// The round-trip time of [`load_block`](super::load_block): to the nearest source.

@@ -60,7 +60,7 @@ pub use unsynced::read_unsynced_stamp;
 pub use usage::{
     BucketShards, BucketUsage, add_usage, read_usage, read_usage_or_bound, read_usages,
 };
-pub use write::{write, write_to_all};
+pub use write::{write, write_rtt, write_to_all};
 
 use mews_base::id::Position;
 

@@ -1,13 +1,19 @@
 //! Quorum writes: to every member of every replica set in force, done when each set has its quorum.
 
+use std::time::Duration;
+
 use mews_base::id::{NodeId, Position};
 use mews_store::{Applied, Batch, Outcome};
 
-use super::{hedged::PendingCalls, prefer_temporary, timer::WriteTimer};
+use super::{
+    hedged::{PendingCalls, max_rtt},
+    prefer_temporary,
+    timer::WriteTimer,
+};
 use crate::{
     effect::PeerError,
     task::{Cx, Wait},
-    view::{Replicas, collect_distinct},
+    view::{Replicas, View, collect_distinct},
 };
 
 pub(super) type PendingCommit = Wait<Result<Outcome, PeerError>>;
@@ -27,6 +33,13 @@ pub async fn write(cx: &Cx, position: Position, batch: Batch) -> Result<Outcome,
     let sets = cx.view().ring.write_sets(position);
     let timer = &mut WriteTimer::for_commit(cx, &sets);
     write_to_sets(timer, &sets, &[], |node| cx.commit(node, batch.clone())).await
+}
+
+/// The round-trip time of [`write()`]: to the farthest node of the nearest write quorum.
+pub fn write_rtt(view: &View, position: Position) -> Duration {
+    let sets = view.ring.write_sets(position);
+    let nearest = sets.iter().flat_map(|set| set.nodes.iter().take(set.write_quorum()));
+    max_rtt(view, nearest.copied())
 }
 
 /// Applies a batch on every holder of `position`. `Refused` means that a guard failed on one of

@@ -105,7 +105,7 @@ pub(super) async fn delete_current(
 }
 
 /// The delete marker that a deletion has made, in a bucket with versioning.
-fn marker_version(target: &Target, version: VersionId) -> Option<Version> {
+pub(super) fn marker_version(target: &Target, version: VersionId) -> Option<Version> {
     target.slot.map(|slot| match slot {
         VersionSlot::Null => Version::Null,
         VersionSlot::Id => Version::Id(version),

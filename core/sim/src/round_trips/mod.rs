@@ -9,6 +9,8 @@ mod coverage;
 pub(crate) mod play;
 pub(crate) mod request;
 pub(crate) mod table;
+#[cfg(test)]
+mod writes;
 
 use std::collections::BTreeMap;
 

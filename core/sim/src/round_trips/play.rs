@@ -23,7 +23,7 @@ use crate::{
     swarm::RunPlan,
 };
 
-const ROUND_TRIP: Duration = Duration::from_millis(50);
+pub(super) const ROUND_TRIP: Duration = Duration::from_millis(50);
 
 /// The console asks for a further page of a list after one with this many entries.
 const CONSOLE_PAGE_MIN: usize = 100;
