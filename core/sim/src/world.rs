@@ -161,6 +161,8 @@ pub struct World {
     /// Effects take no time, and each message takes exactly its latency. Time then counts round
     /// trips.
     pub(crate) has_exact_timing: bool,
+    /// The time that each transaction adds, as on a hard disk.
+    pub(crate) flush_time: Duration,
     /// A banned host that no other one may admit.
     pub(crate) thief: Option<usize>,
     /// When the network has last broken a connection.
@@ -191,6 +193,7 @@ impl World {
             last_copies: LastCopies::default(),
             is_split_brain: false,
             has_exact_timing: false,
+            flush_time: Duration::ZERO,
             thief: None,
             last_reset: None,
             errors: Vec::new(),

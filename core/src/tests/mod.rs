@@ -28,6 +28,7 @@ mod lock;
 mod lock_clock;
 mod multipart;
 mod outages;
+mod own_zone;
 mod promotions;
 mod proposals;
 mod ranges;

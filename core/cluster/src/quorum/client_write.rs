@@ -8,7 +8,12 @@ use std::time::Duration;
 use mews_base::id::{NodeId, Position};
 use mews_store::{Applied, Batch, Outcome};
 
-use super::{is_single_node, timer::WriteTimer, write::write_until_decided};
+use super::{
+    is_single_node,
+    own_zone::{list_held_replicas, write_own_zone_last},
+    timer::WriteTimer,
+    write::write_until_decided,
+};
 use crate::{
     effect::PeerError,
     node::control,
@@ -20,8 +25,8 @@ use crate::{
 const VIEW_LIFETIME: Duration = Duration::from_secs(1);
 
 /// [`write()`](super::write()) for the row of an object, a version, an upload or a part that a
-/// client has asked for. Nothing is sent unless the connected nodes are a write quorum. In a job,
-/// it is a plain write.
+/// client has asked for. Nothing is sent unless the connected nodes are a write quorum, and the
+/// replicas in this node's zone get it last if they are none. In a job, it is a plain write.
 ///
 /// # Errors
 /// As [`write()`](super::write())'s.
@@ -43,7 +48,12 @@ pub(super) async fn write_for_client_until_decided(
     answers: &mut Vec<(NodeId, Applied)>,
 ) -> Result<Outcome, PeerError> {
     if cx.serves_request() && !is_single_node(sets) {
-        require_connected_quorum(cx, sets).await?;
+        let connected = require_connected_quorum(cx, sets).await?;
+        let held = list_held_replicas(cx.view(), sets, connected);
+        if !held.is_empty() {
+            return Box::pin(write_own_zone_last(cx, sets, &held, batch, is_decided, answers))
+                .await;
+        }
     }
     let timer = &mut WriteTimer::for_commit(cx, sets);
     let call = |node| cx.commit(node, batch.clone());

@@ -19,6 +19,7 @@ mod hedged;
 mod latest_write;
 mod list;
 mod load;
+mod own_zone;
 mod pages;
 mod read;
 mod repair;

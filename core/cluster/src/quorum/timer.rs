@@ -36,6 +36,8 @@ pub(super) struct WriteTimer<'a> {
     /// A block may take minutes on a slow line, so later acknowledgements count too.
     is_block: bool,
     first_peer_ack_at: Option<Instant>,
+    /// Calls were sent after the write's beginning, so their own timeouts end too late.
+    limits_all_calls: bool,
 }
 
 impl<'a> WriteTimer<'a> {
@@ -55,7 +57,18 @@ impl<'a> WriteTimer<'a> {
 
     fn start(cx: &'a Cx, sets: &[Replicas<'_>], limit: Duration) -> Self {
         let deadline = (!is_single_node(sets)).then(|| cx.now().mono.after(limit));
-        Self { cx, own: &cx.view().node, deadline, is_block: false, first_peer_ack_at: None }
+        Self {
+            cx,
+            own: &cx.view().node,
+            deadline,
+            is_block: false,
+            first_peer_ack_at: None,
+            limits_all_calls: false,
+        }
+    }
+
+    pub(super) fn limit_all_calls(&mut self) {
+        self.limits_all_calls = true;
     }
 
     /// Whether another node may have lost its rows and recovered since its acknowledgement. That
@@ -73,7 +86,9 @@ impl<'a> WriteTimer<'a> {
     ) -> (K, CommitAnswer) {
         // Calls to other nodes time out by themselves, so most writes need no timer.
         let (key, answer) = match self.deadline {
-            Some(deadline) if pending.keys().all(|key| node_of(key) == *self.own) => {
+            Some(deadline)
+                if self.limits_all_calls || pending.keys().all(|key| node_of(key) == *self.own) =>
+            {
                 Box::pin(wait_until(self.cx, pending, deadline)).await
             }
             Some(_) | None => pending.next().await,
@@ -108,7 +123,7 @@ async fn wait_until<K>(
     pending: &mut PendingCalls<K, PendingCommit>,
     deadline: Instant,
 ) -> (K, CommitAnswer) {
-    let timeout = cx.sleep(deadline.since(cx.now().mono), Reason("a write to the own disk"));
+    let timeout = cx.sleep(deadline.since(cx.now().mono), Reason("the time limit of a write"));
     if let Either::Left(answer) = either(pending.next(), timeout).await {
         return answer;
     }

@@ -100,44 +100,116 @@ pub(super) async fn write_or_give_up(
     late_nodes: &[NodeId],
     answers: &mut Vec<(NodeId, Applied)>,
 ) -> Result<Outcome, PeerError> {
-    let mut pending = PendingCalls::new();
+    let mut write = QuorumWrite::new(sets, answers);
     for node in collect_distinct(sets.iter().flat_map(|set| set.nodes).chain(extra_nodes)) {
-        pending.push(node, call(node));
+        write.pending.push(node, call(node));
     }
-    let none = |set| SetTally { set, applied: 0, failed: 0 };
-    let mut tallies: Vec<SetTally<'_>> = sets.iter().copied().map(none).collect();
-    let mut refused = None;
-    let mut failure = None;
-    while !tallies.iter().all(SetTally::is_reached) || !(is_decided(answers) || pending.is_empty())
-    {
-        let gives_up = refused.is_some() && pending.keys().all(|node| late_nodes.contains(node));
-        if gives_up || tallies.iter().any(SetTally::is_lost) {
-            return match refused {
-                Some(guard) => Ok(Outcome::Refused { guard }),
-                None => Err(failure.unwrap_or(PeerError::Unreachable)),
-            };
+    if write.wait_for_decision(timer, is_decided, late_nodes).await {
+        Ok(write.into_success())
+    } else {
+        write.into_failure()
+    }
+}
+
+/// The calls of one write, and their answers so far.
+pub(super) struct QuorumWrite<'a> {
+    pub pending: PendingCalls<NodeId, PendingCommit>,
+    tallies: Vec<SetTally<'a>>,
+    answers: &'a mut Vec<(NodeId, Applied)>,
+    /// The failed guard of the first refusal.
+    refused: Option<usize>,
+    /// The answers which prove that their node has not applied the batch.
+    pub rejections: usize,
+    failure: Option<PeerError>,
+}
+
+impl<'a> QuorumWrite<'a> {
+    pub(super) fn new(sets: &[Replicas<'a>], answers: &'a mut Vec<(NodeId, Applied)>) -> Self {
+        let tallies =
+            sets.iter().map(|set| SetTally { set: *set, applied: 0, failed: 0 }).collect();
+        Self {
+            pending: PendingCalls::new(),
+            tallies,
+            answers,
+            refused: None,
+            rejections: 0,
+            failure: None,
         }
-        let (node, answer) = timer.wait_for_answer(&mut pending, |node| *node).await;
-        let applied = matches!(answer, Ok(Outcome::Applied(_)));
-        match answer {
-            Ok(Outcome::Applied(applied)) => answers.push((node, applied)),
-            Ok(Outcome::Refused { guard }) => {
-                refused.get_or_insert(guard);
+    }
+
+    /// Whether each set would have its quorum if these nodes, which have not answered, applied the
+    /// batch.
+    pub(super) fn would_be_reached_with(&self, nodes: &[NodeId]) -> bool {
+        self.tallies
+            .iter()
+            .all(|it| it.applied + it.set.count_among(nodes) >= it.set.write_quorum())
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.tallies.iter().any(|it| it.set.nodes.len() - it.failed < it.set.write_quorum())
+    }
+
+    pub(super) fn has_applied(&self, node: NodeId) -> bool {
+        self.answers.iter().any(|(applied, _)| *applied == node)
+    }
+
+    /// Whether the write has its quorums. Each member of the sets must have been called. The
+    /// arguments are those of [`write_or_give_up`].
+    pub(super) async fn wait_for_decision(
+        &mut self,
+        timer: &mut WriteTimer<'_>,
+        is_decided: impl Fn(&[(NodeId, Applied)]) -> bool,
+        late_nodes: &[NodeId],
+    ) -> bool {
+        while !self.would_be_reached_with(&[])
+            || !(is_decided(self.answers) || self.pending.is_empty())
+        {
+            let gives_up =
+                self.refused.is_some() && self.pending.keys().all(|node| late_nodes.contains(node));
+            if gives_up || self.is_lost() {
+                return false;
             }
+            self.take_answer(timer).await;
+        }
+        true
+    }
+
+    /// Waits for the next answer. Only call this while a call is pending.
+    pub(super) async fn take_answer(&mut self, timer: &mut WriteTimer<'_>) {
+        let (node, answer) = timer.wait_for_answer(&mut self.pending, |node| *node).await;
+        let applied = matches!(answer, Ok(Outcome::Applied(_)));
+        let is_rejected =
+            matches!(answer, Ok(Outcome::Refused { .. }) | Err(PeerError::MetadataFull));
+        self.rejections += usize::from(is_rejected);
+        match answer {
+            Ok(Outcome::Applied(applied)) => self.answers.push((node, applied)),
+            Ok(Outcome::Refused { guard }) => self.refused = self.refused.or(Some(guard)),
             // It takes precedence over an absent node, because it lets a read go on without its
             // repair.
-            Err(PeerError::MetadataFull) if failure == Some(PeerError::Unreachable) => {
-                failure = Some(PeerError::MetadataFull);
+            Err(PeerError::MetadataFull) if self.failure == Some(PeerError::Unreachable) => {
+                self.failure = Some(PeerError::MetadataFull);
             }
-            Err(error) => failure = Some(prefer_temporary(failure.take(), error)),
+            Err(error) => self.failure = Some(prefer_temporary(self.failure.take(), error)),
         }
-        for tally in tallies.iter_mut().filter(|tally| tally.set.nodes.contains(&node)) {
+        for tally in self.tallies.iter_mut().filter(|tally| tally.set.nodes.contains(&node)) {
             tally.applied += usize::from(applied);
             tally.failed += usize::from(!applied);
         }
     }
-    pending.into_calls().for_each(Wait::detach);
-    Ok(merge_outcomes(answers))
+
+    /// The pending calls continue in the background.
+    pub(super) fn into_success(self) -> Outcome {
+        self.pending.into_calls().for_each(Wait::detach);
+        merge_outcomes(self.answers)
+    }
+
+    /// Cancels the pending calls.
+    pub(super) fn into_failure(self) -> Result<Outcome, PeerError> {
+        match self.refused {
+            Some(guard) => Ok(Outcome::Refused { guard }),
+            None => Err(self.failure.unwrap_or(PeerError::Unreachable)),
+        }
+    }
 }
 
 pub(super) fn merge_outcomes(answers: &[(NodeId, Applied)]) -> Outcome {
@@ -154,14 +226,4 @@ struct SetTally<'a> {
     set: Replicas<'a>,
     applied: usize,
     failed: usize,
-}
-
-impl SetTally<'_> {
-    fn is_reached(&self) -> bool {
-        self.applied >= self.set.write_quorum()
-    }
-
-    fn is_lost(&self) -> bool {
-        self.set.nodes.len() - self.failed < self.set.write_quorum()
-    }
 }

@@ -22,6 +22,10 @@ impl Ring {
         collect_distinct(self.writes.iter().flat_map(|sets| &sets.storage.nodes))
     }
 
+    pub fn have_same_zone(&self, a: NodeId, b: NodeId) -> bool {
+        self.zones.get(&a) == self.zones.get(&b)
+    }
+
     /// Whether any storage node [may lag](Site::may_lag).
     pub fn has_lagging_site(&self) -> bool {
         !self.list_zones_ahead().is_empty()

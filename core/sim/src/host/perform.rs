@@ -342,8 +342,13 @@ impl Host {
         let queued = QueuedBatch { batch, waiter, is_background, block_bytes };
         process.commit_queue.push(world.now, queued);
         if !std::mem::replace(&mut process.is_committing, true) {
-            self.schedule_soon(world, HostEvent::CommitBatches);
+            self.schedule_commit(world);
         }
+    }
+
+    fn schedule_commit(&self, world: &mut World) {
+        let wait = world.random_delay() * self.slowdown + world.flush_time;
+        self.schedule(world, wait, HostEvent::CommitBatches);
     }
 
     /// Fails the background batches that give up their wait for the writer.
@@ -414,7 +419,7 @@ impl Host {
         let process = self.process();
         process.is_committing = !process.commit_queue.is_empty();
         if process.is_committing {
-            self.schedule_soon(world, HostEvent::CommitBatches);
+            self.schedule_commit(world);
         }
     }
 }

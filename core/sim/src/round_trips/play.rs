@@ -123,7 +123,10 @@ struct Player {
 
 impl Player {
     fn start_cluster(setting: Setting) -> Result<Self, String> {
-        let mut stress = Stress::new(1, build_plan(setting.nodes));
+        // Each message takes as long as one between zones, so no two hosts share a zone. Otherwise,
+        // the local call to a held neighbour would count as a round trip between homes.
+        let plan = RunPlan { zones: (0..setting.nodes).collect(), ..build_plan(setting.nodes) };
+        let mut stress = Stress::new(1, plan);
         stress.cluster.world.has_exact_timing = true;
         stress.create_empty_cluster(|_| CAPACITY_MIN)?;
         let ids: Vec<String> = stress.cluster.hosts.iter().map(|it| it.node.to_string()).collect();

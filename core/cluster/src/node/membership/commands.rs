@@ -46,6 +46,24 @@ impl Command for AskPeersToSync {
     }
 }
 
+/// Reports that these replicas, which may include this node, lack a write that others may have.
+#[derive(Debug)]
+pub struct ReportMissedWrite(pub Vec<NodeId>);
+
+impl Command for ReportMissedWrite {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, _: Now) {
+        for replica in self.0 {
+            if replica == node.cluster.view.node {
+                node.cluster.membership.record_own_missed_write();
+            } else {
+                node.cluster.membership.record_missed_write(replica, 0);
+            }
+        }
+    }
+}
+
 /// Reports that this node has failed to commit rows of the full-copy tables.
 #[derive(Debug)]
 pub struct DistrustFullCopies;
