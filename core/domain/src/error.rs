@@ -25,7 +25,7 @@ pub enum Error {
     BroaderGrant(Option<String>, mews_store::table::access::Permissions),
     /// A collection is full. The text names the limit, and what to do.
     Limit(String),
-    /// Concurrent writers overwrote every attempt to change this row.
+    /// Concurrent writers have prevented or replaced a change of this row.
     Contended(String),
     /// Too few nodes answer.
     Peer(PeerError),

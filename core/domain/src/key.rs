@@ -174,7 +174,7 @@ pub async fn rotate_secret(
     overlap_end: Option<Timestamp>,
 ) -> Result<AccessKeyRow, Error> {
     let change = |key: &mut AccessKeyRow| {
-        // The edit repeats until it changes nothing.
+        // The edit checks its result by repeating the change.
         if key.current_secret() != secret {
             let previous = overlap_end.map(|end| (key.current_secret().to_owned(), end));
             let rotation = KeyRotation { secret: secret.to_owned(), previous };

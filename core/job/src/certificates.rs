@@ -264,7 +264,7 @@ async fn write_setting<T: Serialize + DeserializeOwned>(
     written.await.map(drop)
 }
 
-/// Changes a row, and returns it. Concurrent writers that undo every attempt are an error.
+/// Changes a row, and returns it. It is an error if concurrent writers replace the change.
 async fn edit_setting<T>(
     cx: &Cx,
     setting: &ClusterSetting<T>,

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::{BodyReader, Host, Reply, RunningTask, cluster::Cluster};
+use super::{
+    BodyReader, Host, Reply, RunningTask,
+    cluster::{Cluster, Session},
+};
 use crate::{
     admin::{self, auth::Tokens},
     admin_api::call::Call,
@@ -129,6 +132,11 @@ impl Cluster {
         AdminResponse::of(&self.admin_request(at, build_request(TOKEN, call, body)))
     }
 
+    /// Starts such a call.
+    pub fn begin_admin(&mut self, at: usize, call: &str, body: &Value) -> Session {
+        self.begin_admin_request(at, build_request(TOKEN, call, body))
+    }
+
     /// Makes a call with another token than the configured one.
     pub fn admin_as(&mut self, token: &str, call: &str, body: &Value) -> AdminResponse {
         AdminResponse::of(&self.admin_request(0, build_request(token, call, body)))
@@ -151,12 +159,16 @@ impl Cluster {
         self.admin_request(at, build_object_request(line, token, body, headers))
     }
 
-    fn admin_request(&mut self, at: usize, (head, body): (RequestHead, Bytes)) -> Reply {
+    fn admin_request(&mut self, at: usize, request: (RequestHead, Bytes)) -> Reply {
+        let mut session = self.begin_admin_request(at, request);
+        session.run(self);
+        session.running.reply
+    }
+
+    fn begin_admin_request(&mut self, at: usize, (head, body): (RequestHead, Bytes)) -> Session {
         let view = Arc::clone(&self.hosts[at].view);
         let origin = rpc::Origin::from_ring(&view.ring);
         let task = admin_task(self.seed.child(), view, head);
-        let mut session = self.start_task(at, task, BodyReader::new(body, None), origin);
-        session.run(self);
-        session.running.reply
+        self.start_task(at, task, BodyReader::new(body, None), origin)
     }
 }

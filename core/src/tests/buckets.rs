@@ -195,16 +195,15 @@ fn change_of_a_setting_succeeds_while_rivals_keep_replacing_it() {
 }
 
 #[test]
-fn change_of_an_acl_pauses_while_a_rival_keeps_undoing_it() {
+fn change_of_an_acl_reports_a_conflict_and_leaves_the_later_one() {
     let set_acl = |acl: &str| Req::put("/bucket?acl", "").header("x-amz-acl", acl);
     let mut cluster = Cluster::replicated(3);
     let mut change = cluster.begin(0, set_acl("public-read"));
-    // The rival is in step with it, and ends once it is left alone.
     while let Some((id, _)) = change.pending_calls().into_iter().next() {
         assert_eq!(cluster.send(1, set_acl("private")).status, 200);
         change.deliver(&mut cluster, id);
     }
     change.run(&mut cluster);
-    assert_eq!(change.running.reply.outcome(), "200");
-    assert!(cluster.send(2, Req::get("/bucket?acl")).text().contains("AllUsers"));
+    assert_eq!(change.running.reply.outcome(), "409 OperationAborted");
+    assert!(!cluster.send(2, Req::get("/bucket?acl")).text().contains("AllUsers"));
 }

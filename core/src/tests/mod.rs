@@ -14,6 +14,7 @@ mod deleted_keys;
 mod deletion;
 mod deletion_race;
 mod digests;
+mod edits;
 mod events;
 mod forced_layout;
 mod growth;

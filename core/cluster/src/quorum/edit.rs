@@ -1,46 +1,51 @@
 //! Read-modify-write of full-copy rows.
+//!
+//! Concurrent writes of one value merge, and only the last one survives. So each edit is first
+//! committed at the same node, the *arbiter*, on the condition that the row is unchanged there.
 
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
+use mews_base::{id::NodeId, sort};
 use mews_store::{
-    Batch, Guard, Op, Outcome, Stored,
+    Batch, Guard, Op, Outcome, Read, Stored,
     table::{self, merge::Row},
 };
 
-use super::{get_confirmed, has_single_full_copy, write_full_copy_everywhere};
+use super::{
+    get_confirmed, has_single_full_copy, prefer_temporary, read::check_answer, read_holder,
+    write_full_copy_everywhere, write_full_copy_to_majority,
+};
 use crate::{
     effect::PeerError,
+    flow::{Either, either, join},
+    rpc::RPC_TIMEOUT,
     task::{Cx, Reason},
 };
 
-/// The maximum number of attempts when others change the same row.
-const ATTEMPTS_MAX: usize = 8;
+/// The maximum number of attempts when others change the same row. Each refused attempt means that
+/// another edit has succeeded, so about as many may run at once.
+const ATTEMPTS_MAX: usize = 16;
 
 /// The longest pause between two attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// How long an edit waits for an arbiter that is late. It is not skipped at once, because one slow
+/// commit makes a node late, and only in the view of its sender. Editors would then often choose
+/// different arbiters.
+const LATE_ARBITER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A row as a majority of the nodes has it, including deleted ones.
 ///
 /// # Errors
 /// [`PeerError`] if too few nodes answer, or the row cannot be read.
 pub async fn get_confirmed_row<R: Row>(cx: &Cx, row_key: &[u8]) -> Result<Option<R>, PeerError> {
-    Ok(get_row_with_bytes(cx, row_key).await?.map(|(row, _)| row))
-}
-
-/// The same, with its encoded bytes.
-async fn get_row_with_bytes<R: Row>(
-    cx: &Cx,
-    row_key: &[u8],
-) -> Result<Option<(R, Stored)>, PeerError> {
-    let keys = vec![(R::TABLE, row_key.to_vec())];
-    let Some(value) = get_confirmed(cx, keys).await?.pop().flatten() else { return Ok(None) };
-    let row = table::decode(R::TABLE, &value).map_err(PeerError::Store)?;
-    Ok(Some((row, value)))
+    let value = get_confirmed(cx, vec![(R::TABLE, row_key.to_vec())]).await?.pop().flatten();
+    Ok(table::decode_optional(R::TABLE, value)?)
 }
 
 /// Changes a row as a majority of the nodes has it. The first callback maps the stored row, if any,
-/// to the one to change. Returns the final row once every reachable node has it; `None` if
-/// concurrent writers undo every attempt.
+/// to the one to change. The change must be idempotent. Returns the final row once every reachable
+/// node has it; `None` if concurrent writers have prevented or replaced the change.
 pub async fn edit_row<R: Row, E: From<PeerError>>(
     cx: &Cx,
     row_key: &[u8],
@@ -48,33 +53,154 @@ pub async fn edit_row<R: Row, E: From<PeerError>>(
     mut change: impl FnMut(&mut R) -> Result<(), E>,
 ) -> Result<Option<R>, E> {
     let began = cx.now().mono;
+    let mut apply_change = |stored: Option<R>| {
+        let row = require_live(stored)?;
+        let mut new = row.clone();
+        change(&mut new).map(|()| (row, new))
+    };
+    let build_batch = |row: &R| Batch::new(cx.now().wall, vec![Op::merge(row_key, row)]);
+    let mut arbiters = Arbiters::list(cx);
     for attempt in 0..ATTEMPTS_MAX {
         if attempt > 1 {
-            // Two writers of different values would otherwise keep undoing each other in step.
+            // Otherwise, the editors that were refused would keep meeting each other.
             let [byte] = cx.random();
             let pause = cx.now().mono.since(began).min(PAUSE_MAX) * u32::from(byte) / 256;
             cx.sleep(pause, Reason("letting another change of the row finish")).await;
         }
-        let (row, stored) = get_row_with_bytes(cx, row_key).await?.unzip();
-        let row = require_live(row)?;
-        let mut new = row.clone();
-        change(&mut new)?;
+        let base = Box::pin(arbiters.read_base::<R>(row_key)).await?;
+        let (row, new) = match apply_change(base.row.clone()) {
+            Ok(rows) => rows,
+            Err(error) => {
+                // The client's next read must find the row that has caused the error.
+                if let Some(row) = base.row.filter(|_| !base.is_confirmed) {
+                    write_full_copy_to_majority(cx, build_batch(&row)).await?;
+                }
+                return Err(error);
+            }
+        };
         if new == row {
+            if !base.is_confirmed {
+                write_full_copy_everywhere(cx, build_batch(&row)).await?;
+            }
             return Ok(Some(row));
         }
-        let mut batch = Batch::new(cx.now().wall, vec![Op::merge(row_key, &new)]);
-        if let Some(value) = stored.filter(|_| has_single_full_copy(cx.view())) {
-            let key = row_key.to_vec();
-            batch = batch.with_guard(Guard::Unchanged { table: R::TABLE, key, value });
+        if !arbiters.try_commit(build_batch(&new).with_guard(base.guard)).await? {
+            continue;
         }
-        let is_guarded = !batch.guards.is_empty();
-        let outcome = write_full_copy_everywhere(cx, batch).await?;
-        // The guard proves the success. Another attempt would meet later changes, and undo them or
-        // fail.
-        if is_guarded && matches!(outcome, Outcome::Applied(_)) && row.merge(new.clone()) == new {
-            return Ok(Some(new));
+        if has_single_full_copy(cx.view()) {
+            return Ok((row.merge(new.clone()) == new).then_some(new));
         }
-        // Otherwise, the next read tells whether the change was refused or overwritten.
+        write_full_copy_everywhere(cx, build_batch(&new)).await?;
+        // An editor with another arbiter may have overwritten the change. It is not written again,
+        // because a later edit may also have replaced it on purpose, such as a revocation.
+        let (stored, wanted) = apply_change(get_confirmed_row(cx, row_key).await?)?;
+        return Ok((stored == wanted).then_some(stored));
     }
     Ok(None)
+}
+
+/// The state of a row on which an attempt builds.
+struct EditBase<R> {
+    /// The merge of the rows of a quorum and of the arbiter.
+    row: Option<R>,
+    /// False if the arbiter has an edit that the quorum lacks. Its writer may have been killed.
+    is_confirmed: bool,
+    /// Holds at the arbiter until the row changes there.
+    guard: Guard,
+}
+
+/// The connected storage nodes that have not failed in this edit. The one with the lowest ID is the
+/// arbiter.
+struct Arbiters<'a> {
+    cx: &'a Cx,
+    /// The arbiter is the last.
+    nodes: Vec<NodeId>,
+    failure: Option<PeerError>,
+}
+
+impl<'a> Arbiters<'a> {
+    fn list(cx: &'a Cx) -> Self {
+        let view = cx.view();
+        let mut nodes = view.ring.full_copy().nodes.to_vec();
+        nodes.retain(|node| view.is_up(*node));
+        sort::by_key(&mut nodes, |node| Reverse(*node));
+        Self { cx, nodes, failure: None }
+    }
+
+    async fn read_base<R: Row>(&mut self, row_key: &[u8]) -> Result<EditBase<R>, PeerError> {
+        let cx = self.cx;
+        let read = Read::Get(vec![(R::TABLE, row_key.to_vec())]);
+        let (confirmed, value) = if has_single_full_copy(cx.view()) {
+            let value = cx.read(self.find_arbiter()?, read.clone()).await?;
+            let value = check_answer(&read, value)?.into_values().pop().flatten();
+            (table::decode_optional(R::TABLE, value.as_ref())?, value)
+        } else {
+            let (row, value) = join(get_confirmed_row(cx, row_key), self.read_value(&read)).await;
+            (row?, value?)
+        };
+        let row = table::decode_optional(R::TABLE, value.as_ref())?;
+        let row = row.into_iter().chain(confirmed.clone()).reduce(R::merge);
+        let key = row_key.to_vec();
+        let guard = match value {
+            Some(value) => Guard::Unchanged { table: R::TABLE, key, value },
+            None => Guard::Absent { table: R::TABLE, key },
+        };
+        Ok(EditBase { is_confirmed: row == confirmed, row, guard })
+    }
+
+    /// Reads one row at the first arbiter that answers.
+    async fn read_value(&mut self, read: &Read) -> Result<Option<Stored>, PeerError> {
+        loop {
+            let node = self.find_arbiter()?;
+            let answer = self.wait_for(node, read_holder(self.cx, node, read.clone())).await;
+            match answer.and_then(|answer| check_answer(read, answer)) {
+                Ok(answer) => return Ok(answer.into_values().pop().flatten()),
+                Err(error) => self.dismiss_arbiter(error),
+            }
+        }
+    }
+
+    /// False if the edit must start again, because the arbiter has refused the batch or failed.
+    async fn try_commit(&mut self, batch: Batch) -> Result<bool, PeerError> {
+        let node = self.find_arbiter()?;
+        match self.wait_for(node, self.cx.commit(node, batch)).await {
+            Ok(outcome) => Ok(matches!(outcome, Outcome::Applied(_))),
+            Err(error) => {
+                self.dismiss_arbiter(error);
+                self.find_arbiter().map(|_| false)
+            }
+        }
+    }
+
+    /// Fails with the error of the dismissed ones if no node is left.
+    fn find_arbiter(&self) -> Result<NodeId, PeerError> {
+        let failure = || self.failure.clone().unwrap_or(PeerError::Unreachable);
+        self.nodes.last().copied().ok_or_else(failure)
+    }
+
+    fn dismiss_arbiter(&mut self, error: PeerError) {
+        self.nodes.pop();
+        self.failure = Some(prefer_temporary(self.failure.take(), error));
+    }
+
+    /// Limits the wait for a call, because the own disk has no timeout. A single node has no limit:
+    /// its slow disk fails no write.
+    async fn wait_for<T>(
+        &self,
+        node: NodeId,
+        call: impl Future<Output = Result<T, PeerError>>,
+    ) -> Result<T, PeerError> {
+        let view = self.cx.view();
+        let limit = if view.is_late(node) && self.nodes.len() > 1 {
+            LATE_ARBITER_TIMEOUT
+        } else if node == view.node && !has_single_full_copy(view) {
+            RPC_TIMEOUT
+        } else {
+            return call.await;
+        };
+        match either(call, self.cx.sleep(limit, Reason("the arbiter of an edit"))).await {
+            Either::Left(answer) => answer,
+            Either::Right(()) => Err(PeerError::TimedOut),
+        }
+    }
 }
