@@ -52,7 +52,7 @@ pub(super) async fn list(
     cx: &Cx,
     mut page: Pagination,
 ) -> Result<Vec<api::ListKeysResponseItem>, AdminError> {
-    let now = cx.now().wall;
+    let now = cx.expiry_time().date();
     let mut items = Vec::new();
     key::visit_all(cx, &mut |id, key| {
         if page.admit_next() {
@@ -82,7 +82,7 @@ pub(super) async fn list_info(
         drop(aliases.insert(id, bucket::list_aliases_by_age(&row)))
     })
     .await?;
-    let now = cx.now().wall;
+    let now = cx.expiry_time().date();
     let mut infos = Vec::new();
     let mut with_quota = Vec::new();
     key::visit_all(cx, &mut |id, key| {
@@ -139,7 +139,7 @@ async fn build_info(
     Ok(api::GetKeyInfoResponse {
         secret_access_key: secret.then(|| key.current_secret().to_owned()),
         usage,
-        ..describe_key(id, key, &aliases, cx.now().wall)
+        ..describe_key(id, key, &aliases, cx.expiry_time().date())
     })
 }
 
@@ -234,9 +234,11 @@ pub(super) async fn rotate(
     if overlap > OVERLAP_MAX {
         return Err(AdminError::invalid("the overlap is longer than a year; choose a shorter one"));
     }
-    let overlap_end = (!overlap.is_zero()).then(|| cx.now().wall.after(overlap));
+    let overlap_end = (!overlap.is_zero()).then(|| cx.expiry_time().date().after(overlap));
     // After a lost answer, a repeated call would end the only secret that clients have.
-    if overlap_end.is_some() && key::get(cx, id).await?.previous_secret(cx.now().wall).is_some() {
+    if overlap_end.is_some()
+        && key::get(cx, id).await?.previous_secret(cx.expiry_time().date()).is_some()
+    {
         return Err(AdminError::invalid(
             "the last overlap has not ended; `mews key info --show-secret` shows the new secret. A \
              rotation without an overlap ends both at once",

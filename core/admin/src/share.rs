@@ -27,7 +27,7 @@ pub(super) async fn create_link(
     let id = row::parse_bucket_id(&request.bucket_id)?;
     let row = bucket::get(cx, id).await?;
     let key = key::get(cx, &request.access_key_id).await?;
-    if let Some(end) = key.expiration.value.filter(|end| *end <= cx.now().wall) {
+    if let Some(end) = key.expiration.value.filter(|end| *end <= cx.expiry_time().date()) {
         return Err(AdminError::invalid(format!(
             "the access key {} expired at {}; choose another one",
             request.access_key_id,
@@ -73,7 +73,7 @@ pub(super) async fn create_link(
         target.push_str("?versionId=");
         canonical::uri_encode(&mut target, version.as_bytes(), false);
     }
-    let now = cx.now().wall;
+    let now = cx.expiry_time().date();
     let mut signer =
         RequestSigner::new(&request.access_key_id, key.current_secret(), &cx.view().config.region);
     let target = signer.presign("GET", host, &target, expires, now)?;

@@ -18,7 +18,8 @@ use std::{
     time::Duration,
 };
 
-pub use clocks::{CLOCK_JUMP_MAX, PeerClock};
+pub(crate) use clocks::CLOCK_CHANGE_MIN;
+pub use clocks::{CLOCK_JUMP_MAX, ClockMismatch, PeerClock};
 pub use config::{Config, PART_MIN, Ports, Resharding, SyncLimits, Tuning, WebConfig};
 pub use encryption_key::EncryptionKey;
 pub use hours::DailyHours;
@@ -27,7 +28,7 @@ pub use pace::Pace;
 pub use quorums::{Consistency, Quorums, Replicas};
 use replica_sets::{ReplicaSet, ReplicaSets};
 pub use sites::Site;
-pub use times::{AgreedTime, CorrectedTime, LatestTime, MedianTime, OwnTime};
+pub use times::{AgreedTime, CorrectedTime, ExpiryTime, LatestTime, MedianTime, OwnTime};
 
 use crate::placement::layout::Layout;
 use mews_base::{

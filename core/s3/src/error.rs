@@ -3,8 +3,12 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html>
 
 use bytes::Bytes;
-use mews_base::text;
-use mews_cluster::effect::{ClientGone, PeerError};
+use mews_base::{date, span::format_seconds, text};
+use mews_cluster::{
+    effect::{ClientGone, PeerError},
+    problem::format_id,
+    view::ClockMismatch,
+};
 use mews_domain::{bucket::name::InvalidName, object::ObjectError};
 use mews_http::decode::BodyError;
 use mews_store::StoreError;
@@ -377,6 +381,27 @@ impl From<ObjectError> for S3Error {
 impl From<mews_base::level::LevelTooLow> for S3Error {
     fn from(refusal: mews_base::level::LevelTooLow) -> Self {
         Self::new(Code::NotImplemented, refusal.to_string())
+    }
+}
+
+impl From<ClockMismatch> for S3Error {
+    fn from(mismatch: ClockMismatch) -> Self {
+        let ClockMismatch::Differs { node, time, peer, peer_time } = mismatch else {
+            let message = "This node has not yet compared its clock with those of the other nodes. \
+                 Please try again.";
+            return Self::new(Code::ServiceUnavailable, message);
+        };
+        let message = format!(
+            "The clock of node {} shows {}, which is {} {} that of node {}. A default retention \
+             and a conditional write need two clocks that agree within 15 minutes. Ask the \
+             operator to run NTP on all nodes.",
+            format_id(node),
+            date::to_iso8601(time),
+            format_seconds(time.0.abs_diff(peer_time.0) / 1000),
+            if time < peer_time { "behind" } else { "ahead of" },
+            format_id(peer),
+        );
+        Self::new(Code::ServiceUnavailable, message)
     }
 }
 

@@ -44,6 +44,7 @@ mod superseded;
 mod tagging;
 mod unauthenticated;
 mod versions;
+mod wrong_clocks;
 
 use crate::testing::{
     Req,

@@ -22,7 +22,7 @@ use crate::{
     placement::{layout::Parameters, lineage::Lineage},
     task::Task,
     trust::{Keyring, KeyringFile},
-    view::{Peer, Replicas, SlowRates, View},
+    view::{CLOCK_CHANGE_MIN, Peer, Replicas, SlowRates, View},
 };
 
 /// A round-trip time must change by this fraction, and by [`RTT_CHANGE_MIN`], before replicas are
@@ -31,10 +31,6 @@ const RTT_CHANGE_DIVISOR: u32 = 4;
 
 /// See [`RTT_CHANGE_DIVISOR`].
 const RTT_CHANGE_MIN: Duration = Duration::from_millis(1);
-
-/// The clock of a peer must jump or drift by this much before the view changes. It only decides
-/// much longer delays.
-pub(super) const CLOCK_CHANGE_MIN: Duration = Duration::from_mins(1);
 
 /// After this time, a node serves in any case, and reports errors to clients itself. Clients
 /// usually wait a minute for an answer.

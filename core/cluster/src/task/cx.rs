@@ -36,7 +36,7 @@ use crate::{
         pace::Operation,
     },
     rpc::AdminCall,
-    view::{OwnTime, View},
+    view::{ExpiryTime, OwnTime, View},
 };
 
 /// The handlers' interface to the outside world: the view by which they decide, and their effects.
@@ -105,6 +105,11 @@ impl Cx {
     /// This node's own clock. [`View`] has the other ways to ask for the time.
     pub fn own_time(&self) -> OwnTime {
         OwnTime::read(self.now())
+    }
+
+    /// The time by which access keys and signed links expire.
+    pub fn expiry_time(&self) -> ExpiryTime {
+        self.view.expiry_time(self.now())
     }
 
     /// The time since the task has started.

@@ -7,7 +7,7 @@ use mews_base::{
     time::{Instant, Now, Stamp, Timestamp},
 };
 
-use super::{AgreedTime, CorrectedTime, LatestTime, MedianTime, View};
+use super::{AgreedTime, CorrectedTime, ExpiryTime, LatestTime, MedianTime, View};
 
 /// A node whose clock is further ahead of the majority cannot tell who is wrong. Its deletions
 /// would also get dates that are too early by this much.
@@ -16,6 +16,19 @@ const CLOCK_LEAD_MAX: Duration = Duration::from_hours(1);
 /// The only storage node doubts its clock if that is further from its
 /// [trusted](View::trusted_clock) one.
 pub const CLOCK_JUMP_MAX: Duration = Duration::from_hours(24);
+
+/// The clock of a peer must jump or drift by this much before the view changes. So the view knows
+/// that clock no more exactly.
+pub(crate) const CLOCK_CHANGE_MIN: Duration = Duration::from_mins(1);
+
+/// No connected storage node's clock is known to agree with this node's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockMismatch {
+    /// A node has just connected, and its clock is not compared yet.
+    Unknown,
+    /// `peer` is the storage node whose clock differs least.
+    Differs { node: NodeId, time: Timestamp, peer: NodeId, peer_time: Timestamp },
+}
 
 /// The wall clock of another node. It is continued by this node's monotonic clock, so a jump of
 /// this node's wall clock does not move it.
@@ -60,6 +73,34 @@ impl View {
         self.find_majority_time(now).is_some_and(|time| now.wall > time.after(CLOCK_LEAD_MAX))
     }
 
+    /// Checks that the clock of another storage node agrees with this node's within 15 minutes,
+    /// unless none is connected. Of two clocks that differ, either may be the wrong one.
+    ///
+    /// # Errors
+    /// Also before the first comparison, because a clock is most often wrong just after a start.
+    pub fn check_clock(&self, now: Now) -> Result<(), ClockMismatch> {
+        let storage = self.ring.writes.last().into_iter().flat_map(|sets| &sets.storage.nodes);
+        let mut others = storage.filter(|node| **node != self.node && self.is_up(**node));
+        let clocks = others.clone().filter_map(|node| Some((*node, self.read_clock(*node, now)?)));
+        match clocks.min_by_key(|(_, time)| time.0.abs_diff(now.wall.0)) {
+            Some((peer, time)) if time.is_ahead_of(now.wall) || now.wall.is_ahead_of(time) => {
+                Err(ClockMismatch::Differs {
+                    node: self.node,
+                    time: now.wall,
+                    peer,
+                    peer_time: time,
+                })
+            }
+            None if others.next().is_some() => Err(ClockMismatch::Unknown),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    pub fn expiry_time(&self, now: Now) -> ExpiryTime {
+        let is_later = |time: &Timestamp| *time > now.wall.after(CLOCK_CHANGE_MIN);
+        ExpiryTime(self.find_majority_time(now).filter(is_later).unwrap_or(now.wall))
+    }
+
     fn find_majority_time(&self, now: Now) -> Option<Timestamp> {
         let storage = &self.ring.writes.last()?.storage.nodes;
         let mut times: Vec<Timestamp> =
@@ -81,10 +122,14 @@ impl View {
         CorrectedTime(self.median_time(now).0.max(trusted.unwrap_or_default()))
     }
 
-    /// The `date` for an object row with this new stamp: the present time if the stamp is far ahead
-    /// of it. A clock that is itself behind must not make an object old, so the clocks of most
-    /// nodes count too.
+    /// The `date` for an object row with this new stamp: the present time if the stamp is far from
+    /// it. A clock that is itself behind must not make an object old, so the clocks of most nodes
+    /// count too.
     pub fn choose_date(&self, stamp: Stamp, now: Now) -> Option<Timestamp> {
+        let majority = self.find_majority_time(now);
+        if majority.is_some_and(|time| time.is_ahead_of(stamp.wall())) {
+            return majority;
+        }
         if !stamp.wall().is_ahead_of(now.wall) {
             return None;
         }

@@ -74,6 +74,19 @@ impl AgreedTime {
     }
 }
 
+/// The time of this node's clock, or the time that a majority of the storage nodes has reached if
+/// that is later. Access keys and signed links expire by it, and a default retention begins at it.
+/// Admin tokens do not, or two fast clocks would lock the operator out of the node that is right.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ExpiryTime(pub(super) Timestamp);
+
+impl ExpiryTime {
+    /// The date to compare with the end of a period, or to begin one at.
+    pub fn date(self) -> Timestamp {
+        self.0
+    }
+}
+
 /// The present time for a date that begins a delay before a deletion. It is later than this node's
 /// clock if that is behind, because the delay would otherwise end with the correction of the clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -173,7 +173,7 @@ impl WriteCondition {
         target: &Target,
         len: u64,
     ) -> Result<bool, S3Error> {
-        let is_replicated = needs_consensus(cx, target).await?;
+        let is_replicated = prepare_consensus(cx, target).await?;
         if !is_replicated || len > u64::from(cx.view().config.block_size) {
             self.precheck(cx, target).await?;
         }
@@ -243,11 +243,21 @@ pub async fn write(
     condition: &WriteCondition,
     write: ObjectWrite,
 ) -> WriteReport {
-    match needs_consensus(cx, target).await {
+    match prepare_consensus(cx, target).await {
         Ok(true) => write_by_consensus(cx, bucket, target, condition, write, None).await,
         Ok(false) => write_locally(cx, target, condition, write, None).await,
-        Err(error) => WriteReport { result: Err(error.into()), is_data_unused: true },
+        Err(error) => WriteReport { result: Err(error), is_data_unused: true },
     }
+}
+
+/// Returns whether several replicas decide. If they do, this node's clock must agree with a second
+/// one, because an old proposal can outrank the ballot of a slow clock.
+async fn prepare_consensus(cx: &Cx, target: &Target) -> Result<bool, S3Error> {
+    let is_replicated = needs_consensus(cx, target).await?;
+    if is_replicated {
+        cx.view().check_clock(cx.now())?;
+    }
+    Ok(is_replicated)
 }
 
 /// Writes where several replicas have to agree. The write's guards apply until it is proposed.

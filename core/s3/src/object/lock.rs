@@ -113,6 +113,23 @@ fn check_retention(cx: &Cx, call: &S3Call, retention: Retention) -> Result<(), S
     )
 }
 
+/// By a slow clock, the retention would end early. By a fast one, it would last too long, and
+/// nobody can shorten it in compliance mode.
+fn begin_default_retention(
+    cx: &Cx,
+    call: &S3Call,
+    default: DefaultRetention,
+) -> Result<Retention, S3Error> {
+    check_default_retention(cx, call, default)?;
+    cx.view().check_clock(cx.now())?;
+    let now = cx.expiry_time().date();
+    let until = match default.period {
+        Period::Days(days) => date::days_after(now, days),
+        Period::Years(years) => date::years_after(now, years),
+    };
+    Ok(Retention { mode: default.mode, until })
+}
+
 pub(crate) fn check_default_retention(
     cx: &Cx,
     call: &S3Call,
@@ -235,20 +252,11 @@ pub(crate) async fn target_with_lock(
         check_lock_enabled(cx, call).await?;
     }
     let Some(rules) = call.bucket().row.lock.value else { return Ok(target) };
-    match (requested.and_then(|lock| lock.retention), rules.default) {
-        (Some(retention), _) => check_retention(cx, call, retention)?,
-        (None, Some(default)) => check_default_retention(cx, call, default)?,
-        (None, None) => {}
-    }
-    let default = rules.default.map(|DefaultRetention { mode, period }| {
-        let now = cx.now().wall;
-        let until = match period {
-            Period::Days(days) => date::days_after(now, days),
-            Period::Years(years) => date::years_after(now, years),
-        };
-        Retention { mode, until }
-    });
-    let retention = requested.and_then(|lock| lock.retention).or(default);
+    let retention = match (requested.and_then(|lock| lock.retention), rules.default) {
+        (Some(retention), _) => check_retention(cx, call, retention).map(|()| Some(retention))?,
+        (None, Some(default)) => Some(begin_default_retention(cx, call, default)?),
+        (None, None) => None,
+    };
     let lock = Lock { retention, ..requested.unwrap_or_default() };
     let lock = (requested.is_some() || retention.is_some()).then_some(lock);
     Ok(Target { lock, ..target })

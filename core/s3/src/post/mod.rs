@@ -92,7 +92,7 @@ pub(super) async fn read_form(cx: &Cx, request: &mut Request) -> Result<(), S3Er
     fields.retain(|(name, _)| name != "bucket");
     fields.push(("bucket".to_owned(), request.bucket.clone().unwrap_or_default()));
     let policy_result = match fields.iter().find(|(name, _)| name == "policy") {
-        Some((_, policy)) => policy::check(policy, &fields, cx.now().wall),
+        Some((_, policy)) => policy::check(policy, &fields, cx.expiry_time().date()),
         None => Ok(None),
     };
     let unread = body.slice(file_offset..);

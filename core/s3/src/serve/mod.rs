@@ -5,7 +5,7 @@ mod resolve;
 
 use std::{borrow::Cow, convert::identity, sync::Arc};
 
-use mews_base::api::Api;
+use mews_base::{api::Api, time::Timestamp};
 use mews_cluster::{
     flow::BoxFuture,
     node::{control, uplink::Admission},
@@ -126,7 +126,8 @@ pub fn handle_signed_request<'a>(
         let key_id =
             auth::parse_claim(&request, cx.now().wall, &cx.view().config)?.key_id().to_owned();
         // CORS rules do not apply to the console.
-        let mut context = RequestContext { cors_request: None, ..RequestContext::new(&head) };
+        let mut context =
+            RequestContext { cors_request: None, is_console: true, ..RequestContext::new(&head) };
         match Box::pin(handle_request(cx, head, &mut context)).await {
             Ok(response) => Ok((key_id, response)),
             // The console signs a fixed host, so advice about proxies and Host would mislead.
@@ -229,7 +230,11 @@ async fn read_claim(
         // that follows.
         None
     } else if !auth::is_unsigned(request) {
-        let claim = auth::parse_claim(request, cx.now().wall, &cx.view().config);
+        let claim = auth::parse_claim(
+            request,
+            choose_signature_time(cx, request, context),
+            &cx.view().config,
+        );
         Some(claim.map_err(|error| error.or_because(|| Refusal::MalformedSignature))?)
     } else if request.bucket.is_none() || request.op == Operation::CreateBucket {
         return Err(auth::unsigned_error());
@@ -237,6 +242,13 @@ async fn read_claim(
         None
     };
     Ok(claim)
+}
+
+/// A link expires like an access key. A signature in a header must match this node's own clock,
+/// which clients adopt from its responses. The console signs its download links by that clock too.
+fn choose_signature_time(cx: &Cx, request: &Request, context: &RequestContext) -> Timestamp {
+    let is_link = request.query.is_presigned() || request.query.is_sigv2();
+    if is_link && !context.is_console { cx.expiry_time().date() } else { cx.now().wall }
 }
 
 /// Authorises a request, and then checks its headers and parameters, in this order, as AWS does.
@@ -301,6 +313,7 @@ pub(crate) async fn run_call(cx: &Cx, call: &S3Call) -> Result<Response, S3Error
 /// Facts about a request for its response, its metrics and its logs, whatever the outcome.
 struct RequestContext {
     operation: &'static str,
+    is_console: bool,
     /// The CORS fields of the request, if any.
     cors_request: Option<CorsRequest>,
     /// The bucket's name, for requests with an `Origin`, until it is resolved.
@@ -312,7 +325,13 @@ struct RequestContext {
 impl RequestContext {
     fn new(head: &RequestHead) -> Self {
         let cors_request = CorsRequest::parse(head);
-        Self { operation: INVALID_LABEL, cors_request, bucket: None, bucket_row: None }
+        Self {
+            operation: INVALID_LABEL,
+            is_console: false,
+            cors_request,
+            bucket: None,
+            bucket_row: None,
+        }
     }
 
     /// Finds the CORS rules for a request that has failed before its bucket was resolved. Reads

@@ -177,7 +177,10 @@ fn authenticate_request(
     if let Some(form) = &request.form {
         form.check_policy()?;
     }
-    access::check_expiration(&key, cx.now().wall)?;
+    // Most keys never expire, and their requests need not compare the clocks of all nodes.
+    if key.expiration.value.is_some() {
+        access::check_expiration(&key, cx.expiry_time().date())?;
+    }
     cx.set_tenant(Tenant::of(claim.key_id()));
     Ok(Signer { id: claim.key_id().to_owned(), verified, key })
 }
@@ -200,7 +203,7 @@ fn verify_with_any_secret(
 ) -> Result<VerifiedRequest, S3Error> {
     claim.verify(key.current_secret(), request).or_else(|error| {
         let mut secrets = vec![key.current_secret()];
-        if let Some((previous, _)) = key.previous_secret(cx.now().wall) {
+        if let Some((previous, _)) = key.previous_secret(cx.expiry_time().date()) {
             if let Ok(verified) = claim.verify(previous, request) {
                 return Ok(verified);
             }

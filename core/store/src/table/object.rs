@@ -48,8 +48,8 @@ pub struct ObjectRow {
     /// When the version was written, if its id has another time. See [`ObjectRow::with_id_after`].
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
     pub written_at: Option<Stamp>,
-    /// The time of the write, if its stamp had to follow one from a clock that was far ahead. It
-    /// orders nothing.
+    /// The time of the write, if its stamp is from a clock that is far behind, or had to follow one
+    /// from a clock that was far ahead. It orders nothing.
     #[serde(rename = "d", default, skip_serializing_if = "Option::is_none")]
     pub date: Option<Timestamp>,
     /// Set if the proposal of this row, or of one that it has replaced, was completed under a later

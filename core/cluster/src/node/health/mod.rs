@@ -24,12 +24,12 @@ use super::{
     jobs::Schedule,
     pace::Waits,
     peers::canonicalize_address,
-    state::{CLOCK_CHANGE_MIN, ClusterState},
+    state::ClusterState,
 };
 use crate::{
     job::Job,
     problem::{Problem, Subject, code},
-    view::PeerClock,
+    view::{CLOCK_CHANGE_MIN, PeerClock},
 };
 use certificates::Certificates;
 use disks::Disks;

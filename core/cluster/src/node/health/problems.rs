@@ -6,11 +6,9 @@ use std::{collections::BTreeMap, time::Duration};
 use mews_base::time::{Instant, Now, Timestamp};
 
 use crate::{
-    node::{
-        state::{CLOCK_CHANGE_MIN, ClusterState},
-        status::Status,
-    },
+    node::{state::ClusterState, status::Status},
     problem::{Code, Problem, ProblemKey, REPORTED_MAX, Subject, code},
+    view::CLOCK_CHANGE_MIN,
 };
 
 /// The interval between looks for new problems. Each costs as much as a status.
