@@ -7,7 +7,11 @@
 pub(super) use mews_admin_api::call::{BACKUP_SCOPE, READ_OBJECTS};
 use mews_admin_api::{api::Refusal, call::Call};
 use mews_base::{date, id::Tenant, time::Timestamp};
-use mews_cluster::{quorum, task::Cx, view::View};
+use mews_cluster::{
+    quorum,
+    task::Cx,
+    view::{AccessRows, View},
+};
 use mews_domain::bucket::find::RowSource;
 use mews_store::{
     Table,
@@ -149,17 +153,46 @@ pub(super) async fn verify_token(
     let own = read_effective_row(cx, tokens, id, RowSource::Local).await?;
     let checked = check_token_row(own, &is_proven, name, now);
     // This node's copy may be outdated: it may lack a new token, or a deletion.
-    let is_trusted = checked.is_ok() && trusts_own_rows(view);
-    if is_trusted || quorum::has_single_full_copy(view) || view.ring.version() == 0 {
+    if let Ok(row) = &checked
+        && trusts_own_rows(view)
+    {
+        check_call_without_quorum(view, row, name)?;
+        return checked;
+    }
+    if quorum::has_single_full_copy(view) || view.ring.version() == 0 {
         return checked;
     }
     let confirmed = read_effective_row(cx, tokens, id, RowSource::Quorum).await?;
     check_token_row(confirmed, &is_proven, name, now)
 }
 
-/// Whether this node accepts a token in its own rows without asking a quorum.
+/// Whether this node judges a token by its own rows, without asking a quorum.
 pub(super) fn trusts_own_rows(view: &View) -> bool {
-    view.has_role() && !view.may_lack_revocations()
+    view.has_role() && view.access_rows != AccessRows::Unconfirmed
+}
+
+/// A node that cannot learn of deleted tokens lets them only monitor it. The sessions of the
+/// configuration's token keep their scope, so that the operator can recover the cluster.
+fn check_call_without_quorum(
+    view: &View,
+    row: &AdminTokenRow,
+    name: &str,
+) -> Result<(), AdminError> {
+    let monitoring = [Call::GetClusterStatus.name(), Call::GetClusterHealth.name(), METRICS_SCOPE];
+    // A session must be able to end. Without a quorum, that call deletes no other token.
+    let is_sign_out = row.parent.is_some() && name == Call::DeleteAdminToken.name();
+    if view.access_rows != AccessRows::Unavailable
+        || matches!(row.parent, Some(TokenParent::Configured(_)))
+        || monitoring.contains(&name)
+        || is_sign_out
+    {
+        return Ok(());
+    }
+    Err(AdminError::unavailable(
+        "this node reaches too few nodes to know whether the token is still valid, so the token \
+         can only read the status, the health and the metrics. Use another node, or run `mews fix` \
+         on this node, with its own token instead of --token or MEWS_ADMIN_TOKEN",
+    ))
 }
 
 /// The row of a token. That of a session has the limits of its parent.

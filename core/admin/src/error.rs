@@ -8,6 +8,8 @@ use mews_admin_api::{
 use mews_cluster::{
     effect::PeerError,
     node::control::CommandError,
+    problem::format_ids,
+    quorum::AccessChangeError,
     task::{ChangeProgress, Cx},
 };
 use mews_domain as domain;
@@ -45,7 +47,8 @@ impl AdminError {
             }
             ChangeProgress::Applied => true,
         };
-        if is_unknown && call.check_command().is_some() {
+        let is_stored = self.status == 503 && self.outcome == Outcome::Changed;
+        if is_unknown && !is_stored && call.check_command().is_some() {
             return Self { outcome: Outcome::Unknown(call), ..self };
         }
         self
@@ -114,6 +117,7 @@ impl From<domain::Error> for AdminError {
         use domain::Error as E;
         let (status, code, message) = match error {
             E::Peer(error) => return error.into(),
+            E::Unconfirmed(error) => return error.into(),
             E::NoSuchBucket(id) => (
                 404,
                 ErrorCode::NoSuchBucket,
@@ -189,6 +193,22 @@ impl From<PeerError> for AdminError {
             return Self::internal(error.to_string());
         }
         Self::unavailable(format!("too few nodes are available ({error}); see `mews status`"))
+    }
+}
+
+impl From<AccessChangeError> for AdminError {
+    fn from(error: AccessChangeError) -> Self {
+        match error {
+            AccessChangeError::Peer(error) => error.into(),
+            AccessChangeError::NotInForce { nodes, cause } => {
+                let message = format!(
+                    "the change is stored, but not yet in force at {} ({cause}). It takes effect \
+                     there once they are available again; see `mews status`",
+                    format_ids(&nodes)
+                );
+                Self { outcome: Outcome::Changed, ..Self::unavailable(message) }
+            }
+        }
     }
 }
 

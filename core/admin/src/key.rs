@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mews_admin_api::{
     api::{self, ImportKeyRequest, KeyFlags, UpdateKeyRequest},
     call::Call,
+    outcome::Outcome,
 };
 use mews_base::{date, id::BucketId, time::Timestamp};
 use mews_cluster::{flow, node::turnover::QuotaHolder, task::Cx};
@@ -245,7 +246,13 @@ pub(super) async fn rotate(
         ));
     }
     let secret = KeyPair::from_random(cx.random()).secret;
-    let key = key::rotate_secret(cx, id, &secret, overlap_end).await?;
+    let key = key::rotate_secret(cx, id, &secret, overlap_end).await.map_err(|error| {
+        let mut error = AdminError::from(error);
+        if error.outcome == Outcome::Changed {
+            error.message += ". `mews key info --show-secret` shows the new secret";
+        }
+        error
+    })?;
     build_info(cx, id, &key, true).await
 }
 

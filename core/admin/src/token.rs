@@ -198,12 +198,17 @@ fn no_such_token(id: &str) -> AdminError {
 }
 
 async fn read_token(cx: &Cx, id: &str) -> Result<AdminTokenRow, AdminError> {
+    let row = read_token_or_tombstone(cx, id).await?;
+    if row.deleted { Err(no_such_token(id)) } else { Ok(row) }
+}
+
+async fn read_token_or_tombstone(cx: &Cx, id: &str) -> Result<AdminTokenRow, AdminError> {
     if !is_token_id(id) {
         return Err(no_such_token(id));
     }
     check_in_cluster(cx.view())?;
     let row: Option<AdminTokenRow> = quorum::get_confirmed_row(cx, id.as_bytes()).await?;
-    row.filter(|row| !row.deleted).ok_or_else(|| no_such_token(id))
+    row.ok_or_else(|| no_such_token(id))
 }
 
 pub(super) async fn create(
@@ -231,7 +236,7 @@ pub(super) async fn create(
         expires: Lww { at, value: parsed.expires.flatten() },
         scope: Lww { at, value: parsed.scope.unwrap_or(Scope::All) },
     };
-    match write_token(cx, &id, &row, true).await {
+    match write_new_token(cx, &id, &row).await {
         // The console is needed most without a quorum. A session grants no more than its parent,
         // and ends with it.
         Err(error) if error.status == 503 && row.parent.is_some() && trusts_own_rows(cx.view()) => {
@@ -256,7 +261,7 @@ pub(super) async fn update(
     parsed.name.into_iter().for_each(|name| row.name.set(name, now));
     parsed.expires.into_iter().for_each(|expires| row.expires.set(expires, now));
     parsed.scope.into_iter().for_each(|scope| row.scope.set(scope, now));
-    write_token(cx, id, &row, false).await?;
+    write_changed_token(cx, id, &row).await?;
     Ok(describe_token(id, &row, now))
 }
 
@@ -280,8 +285,10 @@ pub(super) async fn delete(
 }
 
 async fn delete_everywhere(cx: &Cx, id: &str) -> Result<(), AdminError> {
-    let row = AdminTokenRow { deleted: true, ..read_token(cx, id).await? };
-    write_token(cx, id, &row, false).await
+    let row = read_token_or_tombstone(cx, id).await?;
+    // Also if it is deleted already, because that deletion may have reached too few nodes.
+    write_changed_token(cx, id, &AdminTokenRow { deleted: true, ..row.clone() }).await?;
+    if row.deleted { Err(no_such_token(id)) } else { Ok(()) }
 }
 
 /// Anti-entropy brings the row to the other nodes.
@@ -298,20 +305,16 @@ fn check_in_cluster(view: &View) -> Result<(), AdminError> {
     Err(AdminError::invalid("this node belongs to no cluster; apply a layout first"))
 }
 
-async fn write_token(
-    cx: &Cx,
-    id: &str,
-    row: &AdminTokenRow,
-    is_new: bool,
-) -> Result<(), AdminError> {
+/// A majority is enough, because a node asks a quorum about an unknown token.
+async fn write_new_token(cx: &Cx, id: &str, row: &AdminTokenRow) -> Result<(), AdminError> {
     check_in_cluster(cx.view())?;
     let batch = Batch::new(cx.now().wall, vec![Op::merge(id, row)]);
-    // A node asks a quorum about an unknown token, but trusts a known one.
-    let outcome = match is_new {
-        true => quorum::write_full_copy_to_majority(cx, batch).await,
-        false => quorum::write_full_copy_everywhere(cx, batch).await,
-    };
-    Ok(outcome.map(Outcome::assert_applied)?)
+    Ok(quorum::write_full_copy_to_majority(cx, batch).await.map(Outcome::assert_applied)?)
+}
+
+async fn write_changed_token(cx: &Cx, id: &str, row: &AdminTokenRow) -> Result<(), AdminError> {
+    let batch = Batch::new(cx.now().wall, vec![Op::merge(id, row)]);
+    Ok(quorum::write_access_change(cx, batch).await?)
 }
 
 #[cfg(test)]

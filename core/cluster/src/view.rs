@@ -61,7 +61,7 @@ pub struct View {
     /// The own database lacks rows that it should have, for example after a disk was replaced.
     /// Until it has fetched them, an absent row proves nothing, and reads go to other nodes.
     pub recovering: bool,
-    /// Set for requests of clients only.
+    /// Set only for requests of clients, and for the job that compares these rows.
     pub access_rows: AccessRows,
     /// So many requests are in flight that this one must fit into its tenant's share.
     pub is_crowded: bool,
@@ -157,7 +157,13 @@ impl View {
 
     /// Whether a permission in the own rows needs the confirmation of a quorum.
     pub fn may_lack_revocations(&self) -> bool {
-        self.access_rows == AccessRows::Unconfirmed
+        matches!(self.access_rows, AccessRows::Unconfirmed | AccessRows::Unavailable)
+    }
+
+    /// Whether no read quorum of the full-copy tables is connected. A request then reads nothing
+    /// from nodes that connect later, because its permission may be revoked there.
+    pub fn lacks_majority(&self) -> bool {
+        matches!(self.access_rows, AccessRows::CutOff | AccessRows::Unavailable)
     }
 
     /// Whether a process has surely ended, because its node has started another one.
@@ -230,9 +236,11 @@ pub enum AccessRows {
     Current,
     /// It may lack a revocation, so a quorum decides.
     Unconfirmed,
-    /// It decides, because no quorum is connected. So the request reads nothing from nodes that
-    /// connect later.
+    /// It decides, although no quorum is connected: it was compared with all connected storage
+    /// nodes, and these are a read quorum in every partition.
     CutOff,
+    /// It may lack a revocation, and no quorum is connected. So clients get 503.
+    Unavailable,
 }
 
 /// Another node, as this one sees it.
@@ -446,6 +454,12 @@ impl Ring {
     /// r+1−⌈r/2⌉ to write.
     pub fn replicas(&self, position: Position) -> Replicas<'_> {
         self.read.at(position).replicas(self.mode)
+    }
+
+    /// Whether `nodes` include a read quorum of every partition.
+    pub fn has_all_read_quorums(&self, nodes: &[NodeId]) -> bool {
+        let mut sets = self.read.sets.iter().map(|set| set.replicas(self.mode));
+        sets.all(|set| set.count_among(nodes) >= set.read_quorum())
     }
 
     /// The replica sets of `position`. A write needs a quorum of each. There is one, unless the

@@ -1,4 +1,4 @@
-use mews_cluster::effect::PeerError;
+use mews_cluster::{effect::PeerError, quorum::AccessChangeError};
 use mews_store::StoreError;
 
 /// The error of an operation on buckets or access keys.
@@ -27,6 +27,8 @@ pub enum Error {
     Limit(String),
     /// Concurrent writers have prevented or replaced a change of this row.
     Contended(String),
+    /// A change that may take access away has reached too few nodes.
+    Unconfirmed(AccessChangeError),
     /// Too few nodes answer.
     Peer(PeerError),
 }
@@ -34,6 +36,12 @@ pub enum Error {
 impl From<PeerError> for Error {
     fn from(error: PeerError) -> Self {
         Self::Peer(error)
+    }
+}
+
+impl From<AccessChangeError> for Error {
+    fn from(error: AccessChangeError) -> Self {
+        Self::Unconfirmed(error)
     }
 }
 

@@ -191,14 +191,20 @@ pub(super) async fn edit_row(
     id: &str,
     change: impl Fn(&mut AccessKeyRow) -> Result<(), Error>,
 ) -> Result<AccessKeyRow, Error> {
-    let edited = quorum::edit_row(cx, id.as_bytes(), |key| require_live(id, key), change).await?;
+    let edited =
+        quorum::edit_access_row(cx, id.as_bytes(), |key| require_live(id, key), change).await?;
     edited.ok_or_else(|| Error::Contended(id.to_owned()))
 }
 
 /// Deletes a key. The row stays, so that the ID is never reused.
 pub async fn delete(cx: &Cx, id: &str) -> Result<(), Error> {
-    let key = AccessKeyRow { deleted: true, ..get(cx, id).await? };
-    Ok(write_row(cx, id, &key, Vec::new()).await?)
+    let stored: Option<AccessKeyRow> = quorum::get_confirmed_row(cx, id.as_bytes()).await?;
+    // Also if it is deleted already, because that deletion may have reached too few nodes.
+    if let Some(key) = &stored {
+        let tombstone = Op::merge(id, &AccessKeyRow { deleted: true, ..key.clone() });
+        quorum::write_access_change(cx, Batch::new(cx.now().wall, vec![tombstone])).await?;
+    }
+    require_live(id, stored).map(drop)
 }
 
 /// The buckets for which a key has permissions or local aliases. Some may be deleted.

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use mews_base::{date, span::format_seconds, text};
 use mews_cluster::{
     effect::{ClientGone, PeerError},
-    problem::format_id,
+    problem::{format_id, format_ids},
+    quorum::AccessChangeError,
     view::ClockMismatch,
 };
 use mews_domain::{bucket::name::InvalidName, object::ObjectError};
@@ -402,6 +403,22 @@ impl From<ClockMismatch> for S3Error {
             format_id(peer),
         );
         Self::new(Code::ServiceUnavailable, message)
+    }
+}
+
+impl From<AccessChangeError> for S3Error {
+    fn from(error: AccessChangeError) -> Self {
+        match error {
+            AccessChangeError::Peer(error) => error.into(),
+            AccessChangeError::NotInForce { nodes, cause } => {
+                let message = format!(
+                    "The change is stored, but not yet in force at these nodes: {}. It takes \
+                     effect there once they are available again. Repeat the request to confirm it.",
+                    format_ids(&nodes)
+                );
+                Self::disconnected(&message).with_cause(cause)
+            }
+        }
     }
 }
 

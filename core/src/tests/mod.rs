@@ -27,6 +27,7 @@ mod listings;
 mod local_alias;
 mod lock;
 mod lock_clock;
+mod minorities;
 mod multipart;
 mod outages;
 mod own_zone;

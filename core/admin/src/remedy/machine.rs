@@ -130,7 +130,7 @@ fn advise_reconnecting(status: &Status, node: NodeId) -> String {
 /// `None` if the cluster cannot store the setting now.
 fn offer_absence(status: &Status, node: NodeId) -> Option<Offer> {
     let is_member = status.lineage.members().contains(&node);
-    if !is_member || !status.assess().can_change_buckets {
+    if !is_member || !status.assess().can_change_settings {
         return None;
     }
     let time = absence::propose_time(status, node);

@@ -123,6 +123,27 @@ fn a_staged_change_that_has_no_layout_is_not_offered() {
     assert_eq!(list_choices(&remedy), ["revert", "leave"]);
 }
 
+#[test]
+fn status_of_a_minority_claims_all_data_or_none() {
+    let primary = Parameters { primary_zone: Some("a".to_owned()), ..Parameters::default() };
+    for (mut status, readable) in
+        [(build_three_copies("aabbb"), 0), (build_cluster("aabbb", primary), 256)]
+    {
+        status.nodes[2..].iter_mut().for_each(|node| node.up = false);
+        assert_eq!(status.assess().readable, readable);
+        assert_eq!(get_health(&status).partitions_quorum, readable);
+    }
+}
+
+#[test]
+fn majority_without_a_write_quorum_cannot_change_buckets() {
+    let primary = Parameters { primary_zone: Some("b".to_owned()), ..Parameters::default() };
+    let mut status = build_cluster("aaabb", primary);
+    status.nodes[3..].iter_mut().for_each(|node| node.up = false);
+    let availability = status.assess();
+    assert!(availability.can_change_settings && !availability.can_change_buckets);
+}
+
 fn find_remedy_of(status: &Status, code: &str) -> api::RemedyResp {
     let problem = cluster::get_status(status).problems.into_iter().find(|it| it.code == code);
     problem.and_then(|problem| problem.remedy).expect("the problem, with a remedy")

@@ -12,8 +12,8 @@ use mews_store::{
 };
 
 use super::{
-    get_confirmed, has_single_full_copy, prefer_temporary, read::check_answer, read_holder,
-    write_full_copy_everywhere, write_full_copy_to_majority,
+    AccessChangeError, get_confirmed, has_single_full_copy, prefer_temporary, read::check_answer,
+    read_holder, write_access_change, write_full_copy_everywhere, write_full_copy_to_majority,
 };
 use crate::{
     effect::PeerError,
@@ -50,8 +50,42 @@ pub async fn edit_row<R: Row, E: From<PeerError>>(
     cx: &Cx,
     row_key: &[u8],
     require_live: impl Fn(Option<R>) -> Result<R, E>,
-    mut change: impl FnMut(&mut R) -> Result<(), E>,
+    change: impl FnMut(&mut R) -> Result<(), E>,
 ) -> Result<Option<R>, E> {
+    let write = |batch| async move {
+        write_full_copy_everywhere(cx, batch).await.map(drop).map_err(E::from)
+    };
+    run_edit(cx, row_key, require_live, change, UnchangedRow::Skip, write).await
+}
+
+/// [`edit_row`] for a key or a bucket. It succeeds only as [`write_access_change`] does.
+pub async fn edit_access_row<R: Row, E: From<PeerError> + From<AccessChangeError>>(
+    cx: &Cx,
+    row_key: &[u8],
+    require_live: impl Fn(Option<R>) -> Result<R, E>,
+    change: impl FnMut(&mut R) -> Result<(), E>,
+) -> Result<Option<R>, E> {
+    let write = |batch| async move { write_access_change(cx, batch).await.map_err(E::from) };
+    run_edit(cx, row_key, require_live, change, UnchangedRow::Write, write).await
+}
+
+/// What an edit does if a quorum already has its result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum UnchangedRow {
+    Skip,
+    /// The edit may repeat one that was stored, but has not reached enough nodes.
+    Write,
+}
+
+async fn run_edit<R: Row, E: From<PeerError>, F: Future<Output = Result<(), E>>>(
+    cx: &Cx,
+    row_key: &[u8],
+    require_live: impl Fn(Option<R>) -> Result<R, E>,
+    mut change: impl FnMut(&mut R) -> Result<(), E>,
+    unchanged: UnchangedRow,
+    write_everywhere: impl Fn(Batch) -> F,
+) -> Result<Option<R>, E> {
+    let is_single = has_single_full_copy(cx.view());
     let began = cx.now().mono;
     let mut apply_change = |stored: Option<R>| {
         let row = require_live(stored)?;
@@ -79,18 +113,19 @@ pub async fn edit_row<R: Row, E: From<PeerError>>(
             }
         };
         if new == row {
-            if !base.is_confirmed {
-                write_full_copy_everywhere(cx, build_batch(&row)).await?;
+            let is_repeated = unchanged == UnchangedRow::Write && base.row.is_some() && !is_single;
+            if is_repeated || !base.is_confirmed {
+                write_everywhere(build_batch(&row)).await?;
             }
             return Ok(Some(row));
         }
         if !arbiters.try_commit(build_batch(&new).with_guard(base.guard)).await? {
             continue;
         }
-        if has_single_full_copy(cx.view()) {
+        if is_single {
             return Ok((row.merge(new.clone()) == new).then_some(new));
         }
-        write_full_copy_everywhere(cx, build_batch(&new)).await?;
+        write_everywhere(build_batch(&new)).await?;
         // An editor with another arbiter may have overwritten the change. It is not written again,
         // because a later edit may also have replaced it on purpose, such as a revocation.
         let (stored, wanted) = apply_change(get_confirmed_row(cx, row_key).await?)?;

@@ -166,7 +166,8 @@ pub async fn write_full_copy_to_majority(cx: &Cx, batch: Batch) -> Result<Outcom
 }
 
 /// [`write_full_copy_to_majority`], but returns only once each other node has applied it too or is
-/// unreachable. So a revoked permission is revoked on all reachable nodes by then.
+/// unreachable. A change that may take access away needs
+/// [`write_access_change`](super::write_access_change).
 pub async fn write_full_copy_everywhere(cx: &Cx, batch: Batch) -> Result<Outcome, PeerError> {
     let view = cx.view();
     let sets = view.ring.full_copy_write_sets();

@@ -14,7 +14,7 @@ use crate::{
     effect::PeerError,
     flow::{Either, either},
     task::{Cx, Reason},
-    view::{AccessRows, Replicas, View},
+    view::{Replicas, View},
 };
 
 /// The shortest wait before a hedged request. Covers a slow local disk or a late timer.
@@ -31,7 +31,7 @@ const ASSUMED_RTT: Duration = Duration::from_millis(50);
 pub(super) fn order_for_read(view: &View, nodes: &[NodeId]) -> Vec<NodeId> {
     let mut order: Vec<NodeId> =
         nodes.iter().copied().filter(|node| *node != view.node || !view.recovering).collect();
-    order.retain(|node| view.access_rows != AccessRows::CutOff || view.is_up(*node));
+    order.retain(|node| !view.lacks_majority() || view.is_up(*node));
     order.sort_by_key(|node| (*node != view.node, !view.is_up(*node), view.is_late(*node)));
     order
 }

@@ -6,6 +6,7 @@
 //! the rest continues in the background. So the quorums of a node with an older layout and of one
 //! with a newer layout always overlap.
 
+mod access_change;
 mod ballot;
 mod beyond_one;
 mod blocks;
@@ -30,6 +31,7 @@ mod unsynced;
 mod usage;
 mod write;
 
+pub use access_change::{AccessChangeError, write_access_change};
 pub use ballot::{NameChange, ROUND_BACKOFF, change_alias, finish_alias_change, release_alias};
 pub use beyond_one::{read_fresh_if_possible, read_referenced};
 pub use blocks::{
@@ -41,7 +43,7 @@ pub use claim::{
 };
 pub use client_write::write_for_client;
 pub use confirmed_rows::{ConfirmedRows, list_confirmed_rows};
-pub use edit::{edit_row, get_confirmed_row};
+pub use edit::{edit_access_row, edit_row, get_confirmed_row};
 pub use full_copy::{
     FULL_COPY_PAGE, distrust_full_copies, get_confirmed, get_local, read_holder, read_local,
     scan_confirmed, write_full_copy_at, write_full_copy_everywhere, write_full_copy_to_majority,

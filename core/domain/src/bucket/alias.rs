@@ -203,7 +203,7 @@ pub async fn remove_global(cx: &Cx, id: BucketId, name: &str) -> Result<(), Erro
     if decided.bucket.value.is_none() {
         let row = build_rows(id, row, name, decided.bucket.at, false).1;
         let batch = Batch::new(now, build_alias_ops(id, name, &(decided, row)));
-        quorum::write_full_copy_everywhere(cx, batch).await?;
+        quorum::write_access_change(cx, batch).await?;
     }
     Ok(())
 }

@@ -124,12 +124,12 @@ pub async fn find(cx: &Cx, text: &str) -> Result<BucketId, Error> {
 }
 
 /// Changes the row of a bucket. On return, every reachable node has the change.
-pub async fn edit<E: From<Error> + From<PeerError>>(
+pub async fn edit<E: From<Error> + From<PeerError> + From<quorum::AccessChangeError>>(
     cx: &Cx,
     id: BucketId,
     change: impl Fn(&mut BucketRow) -> Result<(), E>,
 ) -> Result<BucketRow, E> {
     let live = |row| require_live(id, row).map_err(E::from);
-    let edited = quorum::edit_row(cx, &id.0, live, change).await?;
+    let edited = quorum::edit_access_row(cx, &id.0, live, change).await?;
     edited.ok_or_else(|| Error::Contended(id.to_string()).into())
 }

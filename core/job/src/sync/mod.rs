@@ -139,12 +139,16 @@ fn describe_blocked_recovery(peer: NodeId) -> Problem {
 
 /// Fetches the keys, tokens and buckets that this node lacks from the nearest quorum. Then it has
 /// every acknowledged revocation. The other nodes, which may be slow, are left to the next sync.
+/// Without a quorum, it fetches them from all connected storage nodes.
 pub(super) async fn compare_access_rows(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let view = cx.view();
     let replicas = view.ring.full_copy();
     let mut peers: Vec<NodeId> = replicas.nodes.to_vec();
     peers.retain(|node| *node != view.node && view.is_up(*node));
     sort::by_key(&mut peers, |node| view.is_late(*node));
+    if view.lacks_majority() {
+        return compare_with_side(cx, &peers).await;
+    }
     let own = usize::from(replicas.nodes.contains(&view.node) && !view.recovering);
     let mut peers = peers.into_iter();
     let mut run = SyncRun::new(cx);
@@ -157,6 +161,25 @@ pub(super) async fn compare_access_rows(cx: &Cx) -> Result<JobOutcome, PeerError
         run.pull_from_peer(peer, &list_full_copy_ranges(), &mut responders).await?;
     }
     Ok(JobOutcome::Done)
+}
+
+/// A recovering peer is no part of the side, so it counts for no quorum.
+async fn compare_with_side(cx: &Cx, peers: &[NodeId]) -> Result<JobOutcome, PeerError> {
+    let view = cx.view();
+    let mut run = SyncRun::new(cx);
+    let mut responders = Responders::default();
+    for peer in peers {
+        run.pull_from_peer(*peer, &list_full_copy_ranges(), &mut responders).await?;
+    }
+    let mut side = Vec::from_iter(responders.complete);
+    side.extend((!view.recovering).then_some(view.node));
+    Ok(if run.failed_peers.is_empty() && view.ring.has_all_read_quorums(&side) {
+        JobOutcome::Done
+    } else if run.skipped_reachable {
+        JobOutcome::Failed
+    } else {
+        JobOutcome::Paused
+    })
 }
 
 fn list_full_copy_ranges() -> Vec<(Table, Position, Position)> {

@@ -179,7 +179,7 @@ pub(crate) async fn edit_bucket(
 ) -> Result<(), S3Error> {
     let bucket = call.bucket();
     let live = |row| BucketRow::require_live(bucket, row);
-    let edited = quorum::edit_row(cx, &bucket.id.0, live, change).await?;
+    let edited = quorum::edit_access_row(cx, &bucket.id.0, live, change).await?;
     edited.map(drop).ok_or_else(S3Error::aborted)
 }
 
@@ -210,7 +210,8 @@ pub(super) async fn store_setting<S: Setting>(
         Ok(())
     };
     let key = S::Row::key(bucket, S::NAME);
-    let row = quorum::edit_row(cx, &key, live, change).await?.ok_or_else(S3Error::aborted)?;
+    let row =
+        quorum::edit_access_row(cx, &key, live, change).await?.ok_or_else(S3Error::aborted)?;
     if S::GUARDS_WRITES {
         enforce_rules(cx, (bucket.id, &bucket.row), key, &row).await?;
     }

@@ -136,12 +136,15 @@ impl Jobs {
             if job == Job::Sync {
                 cluster.membership.missed_writes.record_sync_start(now.mono);
             }
-            if job == Job::Access {
+            let view = if job == Job::Access {
                 cluster.membership.full_copy_sync.record_start();
-            }
+                // It tells the job whether to compare with a quorum or with this node's side.
+                cluster.build_request_view(false)
+            } else {
+                Arc::clone(&cluster.view)
+            };
             self.catch_up = self.catch_up.after_start(job);
-            let (task, slot) =
-                service.create_job_task(job, Arc::clone(&cluster.view), cluster.seed.child());
+            let (task, slot) = service.create_job_task(job, view, cluster.seed.child());
             let task = cluster.begin_task(task, true);
             let origin = task.origin();
             log::log!(job.traits().start_log_level, "{} started", job.name());

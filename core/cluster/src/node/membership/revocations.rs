@@ -4,6 +4,10 @@
 //! Revocations go to every connected node. One that was off, cut off or unable to write trusts its
 //! own rows again once [`Job::Access`](crate::job::Job::Access) has compared the full-copy tables
 //! with a quorum, from beginning to end without another fault.
+//!
+//! Without a quorum, the job compares with all nodes of this node's *side*: the storage nodes that
+//! can answer it. That is enough if they are a read quorum in every partition, because
+//! [each confirmed revocation](crate::quorum::write_access_change) is on one of them.
 
 use std::time::Duration;
 
@@ -30,9 +34,26 @@ enum ComparisonState {
 pub(in crate::node) struct FullCopySync {
     state: ComparisonState,
     not_before: Instant,
+    /// The side for which the state holds; `None` for a quorum.
+    side: Option<Vec<NodeId>>,
 }
 
 impl FullCopySync {
+    /// A comparison with a side holds only until that gains a node, which may have further
+    /// revocations. One with a quorum does not hold for a side, because the nodes that have left
+    /// may have confirmed a revocation before the cut was noticed.
+    fn record_side(&mut self, side: Option<Vec<NodeId>>) {
+        let still_holds = match (&self.side, &side) {
+            (None, None) => true,
+            (Some(before), Some(now)) => now.iter().all(|node| before.contains(node)),
+            (None, Some(_)) | (Some(_), None) => false,
+        };
+        if !still_holds {
+            self.distrust_rows();
+        }
+        self.side = side;
+    }
+
     /// Also voids a comparison in progress.
     pub(in crate::node) fn distrust_rows(&mut self) {
         self.state = ComparisonState::Needed;
@@ -72,20 +93,25 @@ impl FullCopySync {
 /// every second.
 #[must_use]
 pub(in crate::node) fn watch_access_rows(now: Instant, cluster: &mut ClusterState) -> bool {
-    let quorum = cluster.view.ring.full_copy().read_quorum();
-    if !can_store_revocations(cluster) || count_answering_nodes(cluster) < quorum {
+    let side = find_side(cluster);
+    cluster.membership.full_copy_sync.record_side(side);
+    if !can_store_revocations(cluster) {
         cluster.membership.full_copy_sync.distrust_rows();
     }
     is_access_job_due(now, cluster)
 }
 
 pub(in crate::node) fn is_access_job_due(now: Instant, cluster: &ClusterState) -> bool {
-    let FullCopySync { state, not_before } = cluster.membership.full_copy_sync;
-    state == ComparisonState::Needed
-        && not_before <= now
-        && cluster.view.ring.members().len() > 1
+    let FullCopySync { state, not_before, side } = &cluster.membership.full_copy_sync;
+    let ring = &cluster.view.ring;
+    *state == ComparisonState::Needed
+        && *not_before <= now
+        && ring.members().len() > 1
         && can_store_revocations(cluster)
-        && count_answering_nodes(cluster) >= cluster.view.ring.full_copy().sync_quorum()
+        && match side {
+            Some(side) => ring.has_all_read_quorums(side),
+            None => iter_answering_nodes(cluster).count() >= ring.full_copy().sync_quorum(),
+        }
 }
 
 /// Whether revocations are sent to this node, and its database takes and keeps them.
@@ -98,25 +124,35 @@ fn can_store_revocations(cluster: &ClusterState) -> bool {
 }
 
 /// The storage nodes that can answer a read of the full-copy tables.
-fn count_answering_nodes(cluster: &ClusterState) -> usize {
-    let answers = |id: &&NodeId| {
-        if **id == cluster.view.node {
+fn iter_answering_nodes(cluster: &ClusterState) -> impl Iterator<Item = NodeId> {
+    let answers = move |id: &NodeId| {
+        if *id == cluster.view.node {
             return !cluster.view.recovering;
         }
-        let info = cluster.membership.peers.get(*id).and_then(|peer| peer.info.as_ref());
-        cluster.view.is_up(**id) && !info.is_some_and(|info| info.recovering)
+        let info = cluster.membership.peers.get(id).and_then(|peer| peer.info.as_ref());
+        cluster.view.is_up(*id) && !info.is_some_and(|info| info.recovering)
     };
-    cluster.view.ring.full_copy().nodes.iter().filter(answers).count()
+    cluster.view.ring.full_copy().nodes.iter().copied().filter(answers)
+}
+
+/// The answering nodes, unless they are a read quorum.
+fn find_side(cluster: &ClusterState) -> Option<Vec<NodeId>> {
+    let quorum = cluster.view.ring.full_copy().read_quorum();
+    let lacks_quorum = iter_answering_nodes(cluster).count() < quorum;
+    lacks_quorum.then(|| iter_answering_nodes(cluster).collect())
 }
 
 pub(in crate::node) fn assess_access_rows(cluster: &ClusterState) -> AccessRows {
-    let is_synced = cluster.membership.full_copy_sync.state == ComparisonState::Done
-        && !cluster.view.recovering;
-    if is_synced || cluster.view.ring.members().len() <= 1 {
-        AccessRows::Current
-    } else if count_answering_nodes(cluster) >= cluster.view.ring.full_copy().read_quorum() {
-        AccessRows::Unconfirmed
-    } else {
-        AccessRows::CutOff
+    let FullCopySync { state, side, .. } = &cluster.membership.full_copy_sync;
+    let ring = &cluster.view.ring;
+    if ring.members().len() <= 1 {
+        return AccessRows::Current;
+    }
+    let is_compared = *state == ComparisonState::Done && !cluster.view.recovering;
+    match side {
+        None if is_compared => AccessRows::Current,
+        Some(side) if is_compared && ring.has_all_read_quorums(side) => AccessRows::CutOff,
+        None | Some(_) if find_side(cluster).is_some() => AccessRows::Unavailable,
+        None | Some(_) => AccessRows::Unconfirmed,
     }
 }

@@ -32,6 +32,9 @@ pub struct Availability {
     pub writable: usize,
     /// Whose replicas are all reached, and have their rows.
     pub fully_reached: usize,
+    /// A majority can store settings of the cluster.
+    pub can_change_settings: bool,
+    /// A write quorum of some partition can store rows too, as changes of buckets and keys need.
     pub can_change_buckets: bool,
     /// The least and the greatest number of a partition's replicas that are known to lack nothing.
     pub complete_copies: (usize, usize),
@@ -247,7 +250,7 @@ impl Status {
         let is_held = |partition: &usize| {
             self.lineage.active().any(|layout| layout.replicas(*partition).contains(&node))
         };
-        self.assess_partitions(self.list_partitions().filter(is_held), |_| true)
+        self.assess_quorums(self.list_partitions().filter(is_held), &self.reach(|_| true))
     }
 
     fn list_partitions(&self) -> Range<usize> {
@@ -281,19 +284,41 @@ impl Status {
         partitions: impl Iterator<Item = usize>,
         is_reached: impl Fn(NodeId) -> bool,
     ) -> Availability {
-        let lineage = &self.lineage;
+        let reach = self.reach(is_reached);
+        let total = self.assess_quorums(partitions, &reach);
+        let has_all_read_quorums = || {
+            let all = self.assess_quorums(self.list_partitions(), &reach);
+            all.with_read_quorum == all.partitions
+        };
+        if self.judge_storage_nodes(&reach).can_read || has_all_read_quorums() {
+            return total;
+        }
+        // Such a node may lack a revocation, so it refuses all requests.
+        let Availability { partitions, complete_copies, expected_copies, .. } = total;
+        Availability { partitions, complete_copies, expected_copies, ..Availability::default() }
+    }
+
+    /// The abilities for the tables of which each node has a full copy.
+    fn judge_storage_nodes(&self, reach: &Reach<'_>) -> Abilities {
+        self.lineage.active().fold(Abilities::ALL, |all, layout| {
+            let storage: Vec<NodeId> = self.lineage.storage(layout).collect();
+            all.and(reach.judge_set(&storage, layout.storage.len()))
+        })
+    }
+
+    /// What the replicas of some partitions can do, whether or not the node admits requests.
+    fn assess_quorums(
+        &self,
+        partitions: impl Iterator<Item = usize>,
+        reach: &Reach<'_>,
+    ) -> Availability {
         let groups = self.group_partitions(partitions);
         if groups.is_empty() {
             return Availability::default();
         }
-        let reach = self.reach(is_reached);
-        let can_change_buckets = lineage.active().all(|layout| {
-            let storage: Vec<NodeId> = lineage.storage(layout).collect();
-            reach.judge_set(&storage, layout.storage.len()).can_commit
-        });
         let mut total = Availability {
             partitions: groups.iter().map(|group| group.count).sum(),
-            can_change_buckets,
+            can_change_settings: self.judge_storage_nodes(reach).can_commit,
             complete_copies: (usize::MAX, 0),
             expected_copies: usize::MAX,
             ..Availability::default()
@@ -304,6 +329,7 @@ impl Status {
                 all.and(reach.judge_set(set, layout.parameters.replication.into()))
             });
             let is_readable = able.can_read && reach.has_blocks(partition, &sets);
+            total.can_change_buckets |= total.can_change_settings && able.can_commit;
             total.with_read_quorum += count * usize::from(able.can_read);
             total.readable += count * usize::from(is_readable && able.can_repair);
             total.stalled += count * usize::from(able.can_read && !able.can_repair);
