@@ -135,6 +135,8 @@ pub enum PlantedFault {
     ForgottenBan,
     /// A start takes all members for off, and obeys the first that answers.
     NoHearing,
+    /// A node without a majority serves by its own keys, whichever nodes it has compared them with.
+    TrustedCutOffRows,
     /// The status always says that the cluster is healthy.
     AlwaysHealthy,
     /// The status counts the copies that the layout assigns, whether they exist or not.
@@ -238,7 +240,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 77] = [
+    pub const CLUSTER: [Self; 78] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -285,6 +287,7 @@ impl PlantedFault {
         Self::HiddenIsolation,
         Self::ForgottenBan,
         Self::NoHearing,
+        Self::TrustedCutOffRows,
         Self::AlwaysHealthy,
         Self::AssumedCopies,
         Self::RemovedRottenRow,
@@ -384,6 +387,7 @@ impl PlantedFault {
             Self::ForgedLevel => "levels",
             Self::ForgottenBan => "forgotten-ban",
             Self::NoHearing => "hearing",
+            Self::TrustedCutOffRows => "cut-off-keys",
             Self::AlwaysHealthy => "health",
             Self::AssumedCopies => "copies",
             Self::EmptySalvage => "empty-salvage",

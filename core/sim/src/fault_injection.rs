@@ -106,6 +106,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::HiddenIsolation
         | PlantedFault::ForgottenBan
         | PlantedFault::NoHearing
+        | PlantedFault::TrustedCutOffRows
         | PlantedFault::AssumedCopies
         | PlantedFault::EmptySalvage
         | PlantedFault::UnverifiedSnapshot

@@ -207,6 +207,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             let script = script.or_else(|| disks::find_script(value));
             let script = script.or_else(|| holds::find_script(value));
             let script = script.or_else(|| crate::scripts::cut_off::find_script(value));
+            let script = script.or_else(|| crate::scripts::revocations::find_script(value));
             let script = script.or_else(|| crate::scripts::upgrades::find_script(value));
             let script = script.or_else(|| rot::find_script(value));
             let script = script.or_else(|| damaged_rows::find_script(value));

@@ -17,6 +17,7 @@ mod homes;
 pub(crate) mod lines;
 pub(crate) mod proofs;
 pub(crate) mod reads;
+pub(crate) mod revocations;
 pub(crate) mod rot;
 pub(crate) mod seams;
 pub(crate) mod sites;

@@ -25,6 +25,7 @@ mod snapshots;
 mod start;
 mod timing_faults;
 mod trust;
+mod trusting_service;
 mod wrong_drops;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

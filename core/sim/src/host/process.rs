@@ -12,6 +12,7 @@ use mews_core::{
 use super::{
     ADMIN_TOKEN, ClientEvent, FailedStart, Host, Installation, Process, TaskKind, data_dirs,
     isolation::IsolationHider, start,
+    trusting_service::TrustingService,
 };
 use crate::{
     fault::PlantedFault,
@@ -70,6 +71,8 @@ impl Host {
         let service: Arc<dyn node::Service> =
             if self.options.fault == Some(PlantedFault::HiddenIsolation) {
                 Arc::new(IsolationHider(service))
+            } else if self.options.fault == Some(PlantedFault::TrustedCutOffRows) {
+                Arc::new(TrustingService(service))
             } else {
                 Arc::new(service)
             };

@@ -102,7 +102,7 @@ const fn in_undo_attacks(fault: PlantedFault, property: &'static str) -> FaultCa
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 105] = [
+pub const ALL: [FaultCase; 106] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -313,6 +313,7 @@ pub const ALL: [FaultCase; 105] = [
     in_script(PlantedFault::HiddenIsolation, scripts::reads::READS_OF_REFUSED_WRITE),
     in_cluster(PlantedFault::ForgottenBan, &[("theft", "yes")]),
     in_cluster(PlantedFault::NoHearing, &[("theft", "yes")]),
+    in_script(PlantedFault::TrustedCutOffRows, scripts::revocations::REVOKED_DURING_CUTS),
     in_cluster(
         PlantedFault::AlwaysHealthy,
         &[

@@ -18,6 +18,7 @@
 //! | two releases stay apart while the level is outdated | `scripts::upgrades` | levels |
 //! | a promotion hides no acknowledged conditional write | `stacks` | blind-promotion |
 //! | a banned node gets no row | `scripts::theft` | forgotten-ban, hearing |
+//! | no side of a cut serves a key whose deletion was confirmed | `scripts::revocations` | cut-off-keys |
 //! | a healthy cluster has all copies | `copies::check_copies` | health |
 //! | the status claims only copies that exist | `Stress::check_copy_claims` | copies |
 //! | [`KEEPS_LAST_COPY`] | `operator::last_copies` | origin, blind-searches |

@@ -46,7 +46,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
 /// Objects are overwritten and deleted during a cut. Their rows then reach the other site, and
 /// their blocks do not.
 fn lose_the_primary_zone(stress: &mut Stress) -> Result<(), String> {
-    set_primary_zone(stress)?;
+    set_primary_zone(stress, "zone-0")?;
     let len = content_of_blocks(stress, 3).len;
     let content =
         |key: u64, version: u64| TestContent { number: 2 * (1_000 + 10 * key + version), len };
@@ -105,11 +105,11 @@ pub(super) fn wait(stress: &mut Stress, time: Duration) -> Result<(), String> {
     stress.run_until(stress.cluster.world.now.after(time))
 }
 
-fn set_primary_zone(stress: &mut Stress) -> Result<(), String> {
+pub(super) fn set_primary_zone(stress: &mut Stress, zone: &str) -> Result<(), String> {
     let now = stress.cluster.world.true_time();
     stress.cluster.change_layout(0, |lineage| {
         let parameters =
-            Parameters { primary_zone: Some("zone-0".to_owned()), ..Parameters::default() };
+            Parameters { primary_zone: Some(zone.to_owned()), ..Parameters::default() };
         lineage.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
         let applied =
             lineage.draft().and_then(|draft| lineage.apply(draft, ClusterId([7; 16]), now));

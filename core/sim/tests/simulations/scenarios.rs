@@ -74,6 +74,7 @@ test_scenarios! {
     holds_under_faults,
     independent_features,
     kept_restore,
+    keys_deleted_during_cuts,
     keys_lost_after_a_ban,
     killed_between_block_and_line,
     killed_during_a_conditional_write,
