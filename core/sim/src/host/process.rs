@@ -11,8 +11,7 @@ use mews_core::{
 
 use super::{
     ADMIN_TOKEN, ClientEvent, FailedStart, Host, Installation, Process, TaskKind, data_dirs,
-    isolation::IsolationHider, start,
-    trusting_service::TrustingService,
+    isolation::IsolationHider, start, trusting_service::TrustingService,
 };
 use crate::{
     fault::PlantedFault,
