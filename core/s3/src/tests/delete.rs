@@ -100,6 +100,20 @@ fn quiet_delete_objects_reports_only_errors() {
 }
 
 #[test]
+fn delete_objects_repeats_valid_keys_whole_and_cuts_overlong_input() {
+    let mut host = Host::new();
+    let longest = "k".repeat(1024);
+    let overlong = "k".repeat(500_000);
+    let document = format!(
+        "<Delete><Object><Key>{longest}</Key></Object><Object><Key>{overlong}</Key></Object>\
+         <Object><Key>b</Key><VersionId>{overlong}</VersionId></Object></Delete>"
+    );
+    let reply = host.send(delete_many(&document));
+    assert_eq!(reply.elements("Key")[0], longest);
+    assert!(reply.text().len() < 3000, "{} bytes", reply.text().len());
+}
+
+#[test]
 fn failed_commit_deletes_nothing_and_returns_503() {
     let mut host = Host::new();
     put_ok(&mut host, "/bucket/a", "x");

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::EntryResult;
 use crate::{
     call::{Response, S3Call},
-    error::S3Error,
+    error::{S3Error, limit_text},
     refusal,
     request::KEY_MAX,
     xml,
@@ -99,9 +99,11 @@ pub(super) fn build_response(
         {
             report_first_error(cx, call, &key, error);
         }
+        // A client finds its entry by the key, so only an invalid one is cut like an error's text.
+        let key = if key.len() > KEY_MAX { limit_text(key) } else { key };
         // One unreadable key would hide the results of all others.
         let key = xml::to_lossy_text(&key);
-        let version_id = version_id.as_deref().map(xml::to_lossy_text);
+        let version_id = version_id.map(|id| xml::to_lossy_text(&limit_text(id)));
         match result {
             Err(S3Error { code, message, .. }) => {
                 let message = xml::to_lossy_text(&message);
