@@ -97,6 +97,8 @@ pub fn plan_settings(
             plan.features.note_setting(kind, present);
         }
     }
+    // The cluster refuses to remove a policy while it limits a website, so that goes first.
+    plan.writes.sort_by_key(|write| *write != (WEBSITE, None));
     plan
 }
 
@@ -350,6 +352,16 @@ mod tests {
         let files = FileBucket { origin: FileOrigin::Plain("dir".into()), prefix: String::new() };
         let object_source = Some(ObjectSource::Files(Rc::new(files)));
         InventoryBucket { treatment, object_source, ..InventoryBucket::default() }
+    }
+
+    #[test]
+    fn website_is_removed_before_its_policy() {
+        let policy = r#"{"Statement": {"Effect": "Allow"}}"#;
+        let existing = to_settings(&[(POLICY, policy), (WEBSITE, "site")]);
+        let transfer = TransferPlan { overwrites: true, ..TransferPlan::default() };
+        let source = build_restored_bucket(Treatment::Compare);
+        let plan = plan_settings(&source, &existing, true, &transfer);
+        assert_eq!(plan.list_changes(), ["no website", "no policy"]);
     }
 
     #[test]
