@@ -67,7 +67,8 @@ pub struct BackupSchedule {
 }
 
 impl BackupSchedule {
-    /// Three runs are regular if their two pauses agree within a quarter.
+    /// Three runs are regular if their two pauses agree within a quarter. Pauses of up to a day
+    /// need not agree, as with runs only during office hours: the allowed time is the same for all.
     pub fn add_success(&mut self, now: Timestamp) {
         // A later time comes from a wrong clock. Waiting for it could take years.
         let Some(counted) = self.counted.filter(|counted| *counted <= now) else {
@@ -79,7 +80,8 @@ impl BackupSchedule {
             return;
         }
         let longer = pause.max(self.last_pause_secs);
-        if pause.abs_diff(self.last_pause_secs) <= longer / 4 {
+        let is_daily = self.last_pause_secs > 0 && 2 * longer <= ALLOWED_TIME_MIN.as_secs();
+        if is_daily || pause.abs_diff(self.last_pause_secs) <= longer / 4 {
             self.regular_pause_secs = Some(longer);
         }
         self.counted = Some(now);

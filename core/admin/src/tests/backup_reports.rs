@@ -148,6 +148,7 @@ fn regular_runs_make_a_backup_overdue_when_they_stop() {
         ("daily", &[DAY, DAY - HOUR][..], None, Some(2 * DAY)),
         ("weekly", &[7 * DAY, 7 * DAY], None, Some(14 * DAY)),
         ("hourly", &[HOUR; 10], None, Some(2 * DAY)),
+        ("twice a day", &[16 * HOUR, 8 * HOUR], None, Some(2 * DAY)),
         ("late once", &[DAY, DAY, HOUR, 5 * DAY], None, Some(2 * DAY)),
         ("trial runs", &[2 * HOUR; 3], None, None),
         ("by hand", &[DAY, 9 * DAY, 3 * DAY], None, None),
