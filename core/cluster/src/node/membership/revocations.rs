@@ -34,6 +34,8 @@ enum ComparisonState {
 pub(in crate::node) struct FullCopySync {
     state: ComparisonState,
     not_before: Instant,
+    /// The end of the wait after a failed comparison.
+    retry_at: Instant,
     /// The side for which the state holds; `None` for a quorum.
     side: Option<Vec<NodeId>>,
 }
@@ -50,6 +52,10 @@ impl FullCopySync {
         };
         if !still_holds {
             self.distrust_rows();
+        }
+        if self.side != side {
+            // Requests wait for the comparison, whose failure was one with other nodes.
+            self.retry_at = Instant::default();
         }
         self.side = side;
     }
@@ -84,7 +90,7 @@ impl FullCopySync {
             self.state = ComparisonState::Done;
         } else {
             self.distrust_rows();
-            self.not_before = now.after(backoff.max(RETRY_DELAY));
+            self.retry_at = now.after(backoff.max(RETRY_DELAY));
         }
     }
 }
@@ -102,10 +108,10 @@ pub(in crate::node) fn watch_access_rows(now: Instant, cluster: &mut ClusterStat
 }
 
 pub(in crate::node) fn is_access_job_due(now: Instant, cluster: &ClusterState) -> bool {
-    let FullCopySync { state, not_before, side } = &cluster.membership.full_copy_sync;
+    let FullCopySync { state, not_before, retry_at, side } = &cluster.membership.full_copy_sync;
     let ring = &cluster.view.ring;
     *state == ComparisonState::Needed
-        && *not_before <= now
+        && *not_before.max(retry_at) <= now
         && ring.members().len() > 1
         && can_store_revocations(cluster)
         && match side {
@@ -115,11 +121,16 @@ pub(in crate::node) fn is_access_job_due(now: Instant, cluster: &ClusterState) -
 }
 
 /// Whether revocations are sent to this node, and its database takes and keeps them.
+///
+/// Without a quorum, a full disk is no obstacle: its side can confirm no revocation, and the
+/// comparison fails by itself if it has a row to store.
 fn can_store_revocations(cluster: &ClusterState) -> bool {
     let info = &cluster.membership.info;
+    let lacks_quorum = cluster.membership.full_copy_sync.side.is_some();
+    let is_usable = |state| state == DiskState::Ok || (state == DiskState::Full && lacks_quorum);
     cluster.view.has_role()
         && !cluster.view.recovering
-        && !info.disks.iter().any(|disk| disk.is_metadata && disk.state != DiskState::Ok)
+        && !info.disks.iter().any(|disk| disk.is_metadata && !is_usable(disk.state))
         && !info.problems.iter().any(|problem| problem.is(code::DATABASE_DAMAGED))
 }
 

@@ -170,6 +170,29 @@ fn minority_serves_only_after_a_comparison_with_its_present_side() {
 }
 
 #[test]
+fn primary_zone_serves_from_a_full_disk_but_not_from_a_failing_one() {
+    for (state, expected) in [(DiskState::Full, CutOff), (DiskState::Failing, Unavailable)] {
+        let net = &mut start_two_sites();
+        net.with_node(0, |node, now| report_metadata_disk(node, now, state));
+        (2..7).for_each(|host| net.stop(host));
+        net.run_for(SECOND * 5);
+        assert_eq!(assess_access_rows(net, 0), expected, "{state:?}");
+    }
+}
+
+#[test]
+fn failed_comparisons_with_the_other_site_do_not_delay_the_one_with_the_own() {
+    let net = &mut start_two_sites();
+    net.machines[0].access_job_fails = true;
+    net.with_node(0, |node, now| node.control(now, control::DistrustFullCopies));
+    net.run_for(SECOND * 100);
+    net.machines[0].access_job_fails = false;
+    (2..7).for_each(|host| net.stop(host));
+    net.run_for(SECOND * 2);
+    assert_eq!(assess_access_rows(net, 0), CutOff);
+}
+
+#[test]
 fn comparison_with_a_side_does_not_hold_for_a_majority() {
     let net = &mut start_two_sites();
     (3..7).for_each(|host| net.stop(host));
