@@ -114,6 +114,27 @@ fn removal_of_a_policy_is_confirmed_once_the_primary_zone_has_it() {
 }
 
 #[test]
+fn removal_of_an_alias_is_repeated_until_the_primary_zone_has_it() {
+    let cluster = &mut Cluster::new(5, &build_primary_zone(1));
+    let id = &cluster.admin(0, "GetBucketInfo?globalAlias=bucket", &Value::Null).ok()["id"];
+    for alias in [
+        json!({ "bucketId": id, "globalAlias": "second" }),
+        json!({ "bucketId": id, "localAlias": "second", "accessKeyId": KEY_ID }),
+    ] {
+        cluster.admin(0, "AddBucketAlias", &alias).ok();
+        cluster.set_down(&[0, 1]);
+        for _ in 0..2 {
+            assert_eq!(cluster.admin(4, "RemoveBucketAlias", &alias).status, 503, "{alias}");
+        }
+        cluster.set_down(&[]);
+        assert_eq!(cluster.admin(4, "RemoveBucketAlias", &alias).status, 404, "{alias}");
+        cluster.set_down(&[2, 3, 4]);
+        assert_ne!(cluster.send(0, Req::get("/second")).status, 200, "{alias}");
+        cluster.set_down(&[]);
+    }
+}
+
+#[test]
 fn majority_without_a_write_quorum_still_creates_keys_and_changes_settings_of_the_cluster() {
     let cluster = &mut Cluster::new(5, &build_primary_zone(1));
     cluster.set_down(&[0, 1]);

@@ -151,10 +151,16 @@ pub async fn add_local(cx: &Cx, id: BucketId, key_id: &str, name: &str) -> Resul
 }
 
 pub async fn remove_local(cx: &Cx, id: BucketId, key_id: &str, name: &str) -> Result<(), Error> {
-    check_not_last_alias(cx, id).await?;
-    if key::get(cx, key_id).await?.resolve_local_alias(name) != Some(id) {
+    get(cx, id).await?;
+    let key = key::get(cx, key_id).await?;
+    if key.resolve_local_alias(name) != Some(id) {
+        if key.aliases.contains_key(name) {
+            // An earlier removal may have reached too few nodes.
+            key::edit_row(cx, key_id, |_| Ok(())).await?;
+        }
         return Err(Error::NoSuchAlias(name.to_owned()));
     }
+    check_not_last_alias(cx, id).await?;
     let now = cx.now().wall;
     let change = |key: &mut AccessKeyRow| {
         let alias = key.aliases.get_mut(name).filter(|alias| alias.value == Some(id));
@@ -174,7 +180,7 @@ async fn check_not_last_alias(cx: &Cx, id: BucketId) -> Result<BucketRow, Error>
 
 /// On return, no reachable node resolves the alias any more.
 pub async fn remove_global(cx: &Cx, id: BucketId, name: &str) -> Result<(), Error> {
-    let row = &check_not_last_alias(cx, id).await?;
+    let row = get(cx, id).await?;
     let other = || Err(Error::NoSuchAlias(name.to_owned()));
     let now = cx.now().wall;
     let key = name.as_bytes().to_vec();
@@ -182,8 +188,14 @@ pub async fn remove_global(cx: &Cx, id: BucketId, name: &str) -> Result<(), Erro
     let Some(value) = value else { return other() };
     let alias: AliasRow = table::decode(Table::Alias, &value)?;
     if alias.bucket.value != Some(id) {
+        if row.aliases.contains_key(name) {
+            // An earlier removal may have reached too few nodes.
+            let batch = Batch::new(now, build_alias_ops(id, name, &(alias, row)));
+            quorum::write_access_change(cx, batch).await?;
+        }
         return other();
     }
+    let row = &check_not_last_alias(cx, id).await?;
     if quorum::has_single_full_copy(cx.view()) {
         let at = Stamp::later_than(now, latest_stamp(row, name, alias.bucket.at));
         let rows = build_rows(id, row, name, at, false);
