@@ -86,7 +86,11 @@ pub fn add_lost_history(old: &[Entry], listed: &[ObjectRecord]) -> Vec<ObjectRec
     };
     // The client has deleted an older version than the lost one. As without versioning, the lost
     // one stays current, so that a restore brings it back.
-    if current.delete_marker && list_present_versions(old).last().is_some_and(|it| is_lost(&it)) {
+    let saved: HashSet<_> = list_present_versions(old).map(|it| (it.size, &it.etag)).collect();
+    if current.delete_marker
+        && list_present_versions(old).last().is_some_and(|it| is_lost(&it))
+        && older.iter().all(|it| it.delete_marker || saved.contains(&(it.size, &it.etag)))
+    {
         return list_present_versions(old).cloned().collect();
     }
     let lost = list_present_versions(old).filter(is_lost);

@@ -117,7 +117,7 @@ fn forgotten_report_proves_no_rollback_even_after_a_failed_run() {
 
 #[test]
 fn lost_version_stays_although_its_key_was_deleted_or_written_again() {
-    for (listed, kept) in [("4,-", "4,5"), ("4,7", "4,5,7")] {
+    for (listed, kept) in [("4,-", "4,5"), ("4,7", "4,5,7"), ("4,7,-", "4,5,7,-")] {
         let mut backup = ReportedBackup::roll_back();
         for _ in 0..5 {
             let report = backup.run(&format!("a=1 b=2 c=3 d={listed} e=6"), |_| {});
