@@ -56,13 +56,16 @@ fn read_table(file: &Path) -> Result<Option<String>, BackupError> {
 /// The mount point above the real path `path` that `fstab` lists, but that is not mounted.
 fn find_missing_mount(path: &Path, fstab: &str, mounts: &[Mount]) -> Option<String> {
     let is_mounted = |point: &Path| mounts.iter().any(|mount| mount.point == point);
+    // The disk may also be mounted further down, such as at `/mnt/usb` below an unused `/mnt`.
+    let has_disk_from =
+        |top: &Path| path.ancestors().take_while(|it| it.starts_with(top)).any(is_mounted);
     let is_missing = |point: &Path| {
         // A mounted share may hang, so its path is not resolved.
         if point.is_relative() || is_mounted(point) {
             return false;
         }
         // `/etc/fstab` may name a link, but the kernel lists real paths.
-        point.canonicalize().is_ok_and(|real| path.starts_with(&real) && !is_mounted(&real))
+        point.canonicalize().is_ok_and(|real| path.starts_with(&real) && !has_disk_from(&real))
     };
     list_points(fstab).find(|point| point != "/" && is_missing(Path::new(point)))
 }
@@ -202,6 +205,15 @@ mod tests {
         let find = |path| find_in_tables(&tree.path().join(path), &fstab, &mounts);
         assert_eq!(find("mnt/usb disk/mews"), Some(format!("{root}/mnt/usb disk/")));
         assert_eq!(["mnt/usb disk2", "srv/mews", "mnt"].map(find), [None, None, None]);
+    }
+
+    #[test]
+    fn disk_may_be_mounted_below_a_listed_folder_that_is_not() {
+        let (tree, root) = create_tree(&["mnt/usb", "mnt/other"]);
+        let (fstab, mounts) =
+            (format!("/dev/sdb {root}/mnt ext4 noauto"), format!("/ {root}/mnt/usb"));
+        let find = |path| find_in_tables(&tree.path().join(path), &fstab, &mounts);
+        assert_eq!(["mnt/usb/mews", "mnt/other"].map(find), [None, Some(format!("{root}/mnt"))]);
     }
 
     #[test]
