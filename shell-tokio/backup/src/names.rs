@@ -134,7 +134,7 @@ fn split_key(key: &str) -> (Option<&str>, &str) {
 
 /// Whether an error means that the file system does not accept a name, and not that the disk has
 /// failed. The list is long, because each FUSE driver uses another error for an invalid name.
-fn is_refusal(error: &io::Error) -> bool {
+pub fn is_refusal(error: &io::Error) -> bool {
     use ErrorKind::{AlreadyExists, InvalidFilename, InvalidInput, IsADirectory, NotFound};
     matches!(error.kind(), AlreadyExists | InvalidFilename | InvalidInput | IsADirectory | NotFound)
         || error.raw_os_error() == Some(rustix::io::Errno::ILSEQ.raw_os_error())

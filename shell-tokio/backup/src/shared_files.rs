@@ -21,7 +21,7 @@ use crate::{
     folder::Folder,
     format::{self, Entry, Identity, MissingReason, STAGING_DIR},
     journal::Journal,
-    names::{list_equal_names, mirror_file},
+    names::{is_refusal, list_equal_names, mirror_file},
 };
 
 /// Separates all keys that share a file, unless the last run had a disk with the same rules for
@@ -35,7 +35,7 @@ pub fn separate_after_move(folder: &Folder, identity: &mut Identity) -> Result<(
                 // One unreadable catalog must not stop the backup of all other buckets. The copy of
                 // that bucket reports it, and the next run tries again.
                 Err(error) if error.is_local() => is_separated = false,
-                result => result?,
+                result => is_separated &= result?,
             }
         }
     }
@@ -46,35 +46,49 @@ pub fn separate_after_move(folder: &Folder, identity: &mut Identity) -> Result<(
     folder.recover()
 }
 
-fn separate_in_bucket(folder: &Folder, bucket: &str) -> Result<(), BackupError> {
+/// Returns false if an error of one key's file has left that key to the next run.
+fn separate_in_bucket(folder: &Folder, bucket: &str) -> Result<bool, BackupError> {
     let mut catalog = Catalog::open(folder, bucket)?;
     let mut keys = catalog.read_keys("");
+    let mut is_separated = true;
     while let Some(entries) = keys.next_key()? {
-        let mut files = entries.iter().filter_map(|entry| Some((entry, entry.content_file()?)));
-        let Some((entry, file)) = files.find(|(_, file)| format::is_in_tree(file)) else {
-            continue;
-        };
-        match is_file_of_earlier_key(&folder.root, file) {
-            Ok(true) => {}
-            Ok(false) => continue,
-            // The disk refuses this name, so the move has left the file out.
-            Err(error) if error.is_local() => continue,
-            Err(error) => return Err(error),
+        match separate_key(&folder.root, bucket, &mut catalog, &entries) {
+            Err(error) if error.is_local() => is_separated = false,
+            result => result?,
         }
-        let mut journal = Journal::default();
-        let own_file = stage_own_copy(&folder.root, bucket, entry, file, &mut journal)?;
-        let mut changed = entries.clone();
-        for entry in changed.iter_mut().filter(|entry| entry.content_file() == Some(file)) {
-            entry.file.clone_from(&own_file);
-            if own_file.is_none() {
-                entry.missing = Some(MissingReason::LostFile);
-            }
-        }
-        let changes = KeyChanges::from([(entry.object.key.clone(), changed)]);
-        journal.enter.extend(catalog.stage_changes(changes)?);
-        journal.commit(&folder.root)?;
     }
-    Ok(())
+    Ok(is_separated)
+}
+
+fn separate_key(
+    root: &Root,
+    bucket: &str,
+    catalog: &mut Catalog,
+    entries: &[Entry],
+) -> Result<(), BackupError> {
+    let mut files = entries.iter().filter_map(|entry| Some((entry, entry.content_file()?)));
+    let Some((entry, file)) = files.find(|(_, file)| format::is_in_tree(file)) else {
+        return Ok(());
+    };
+    match is_file_of_earlier_key(root, file) {
+        Ok(true) => {}
+        Ok(false) => return Ok(()),
+        // The disk refuses this name, so the move has left the file out.
+        Err(BackupError::Io { error, .. }) if is_refusal(&error) => return Ok(()),
+        Err(error) => return Err(error),
+    }
+    let mut journal = Journal::default();
+    let own_file = stage_own_copy(root, bucket, entry, file, &mut journal)?;
+    let mut changed = entries.to_vec();
+    for entry in changed.iter_mut().filter(|entry| entry.content_file() == Some(file)) {
+        entry.file.clone_from(&own_file);
+        if own_file.is_none() {
+            entry.missing = Some(MissingReason::LostFile);
+        }
+    }
+    let changes = KeyChanges::from([(entry.object.key.clone(), changed)]);
+    journal.enter.extend(catalog.stage_changes(changes)?);
+    journal.commit(root)
 }
 
 /// Creates the name of a key's file in the temporary tree. Returns true if it was there already.
@@ -101,8 +115,11 @@ fn stage_own_copy(
 ) -> Result<Option<String>, BackupError> {
     let facts = ContentFacts::of(entry);
     let verifier = ContentVerifier::new(&entry.object, &facts);
-    // A file that is missing or unreadable is copied again like one with wrong bytes.
-    if !verifier.matches_file(&root.join(file), drop).unwrap_or(false) {
+    // A missing file is copied again like one with wrong bytes. An unreadable one may be the last
+    // copy of a deleted object, so its error is returned, and the next run tries again.
+    let matches =
+        root.attempt_if_present("read", file, |path| verifier.matches_file(path, drop))?;
+    if matches != Some(true) {
         return Ok(None);
     }
     let content_id = format::identify_content(bucket, &entry.object);
