@@ -97,7 +97,8 @@ fn parallel_edits_take_effect_while_the_first_node_fails() {
 fn parallel_first_writes_of_a_setting_all_take_effect() {
     for (nodes, seed) in [1, 3].into_iter().flat_map(|nodes| (0..20).map(move |it| (nodes, it))) {
         let cluster = &mut Cluster::replicated(nodes);
-        cluster.slow_disks = true;
+        // A single node makes no calls, so its requests interleave only at its disk.
+        cluster.slow_disks = nodes == 1;
         let add = |number: usize| {
             let target = json!({ "url": format!("https://alerts.example/{number}") });
             cluster.begin_admin(number % nodes, "AddAlertTarget", &target)

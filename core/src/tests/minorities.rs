@@ -127,7 +127,7 @@ fn removal_of_an_alias_is_repeated_until_the_primary_zone_has_it() {
             assert_eq!(cluster.admin(4, "RemoveBucketAlias", &alias).status, 503, "{alias}");
         }
         cluster.set_down(&[]);
-        assert_eq!(cluster.admin(4, "RemoveBucketAlias", &alias).status, 404, "{alias}");
+        assert_eq!(cluster.admin(4, "RemoveBucketAlias", &alias).status, 400, "{alias}");
         cluster.set_down(&[2, 3, 4]);
         assert_ne!(cluster.send(0, Req::get("/second")).status, 200, "{alias}");
         cluster.set_down(&[]);

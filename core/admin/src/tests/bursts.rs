@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_admin_api::api::ListHistoryResponse;
 use mews_cluster::job::Job;
-use mews_core::testing::Req;
+use mews_core::testing::{Req, cluster::Delivery};
 
 use super::{
     undo::{HOUR, Store},
@@ -35,6 +35,27 @@ fn menu_has_the_largest_bursts_and_then_the_newest() {
         delete_burst(store, count);
     }
     assert_eq!(list_counts(store), [8, 7, 6, 1, 3, 2]);
+}
+
+#[test]
+fn first_page_of_an_interrupted_deletion_is_offered_and_returns() {
+    let store = &mut Store::new(3);
+    (0..40).for_each(|number| store.put(&format!("k{number}"), "x"));
+    store.prepare_accident();
+    let mut commits = 0;
+    store.cluster.set_network(move |call| {
+        commits += usize::from(call.effect.starts_with("Commit"));
+        // The first page has one commit for each of the two other nodes.
+        if commits > 2 { Delivery::Unreachable } else { Delivery::Answered }
+    });
+    let entries: String = (0..40).map(|it| format!("<Object><Key>k{it}</Key></Object>")).collect();
+    let request = Req::new("POST", "/bucket?delete").body(format!("<Delete>{entries}</Delete>"));
+    assert_eq!(store.cluster.send(0, request.with_md5()).status, 503);
+    store.cluster.set_down(&[]);
+    assert_eq!(store.get("/bucket/k0"), None);
+    // The outcome of the second page is unknown, so the burst includes it.
+    assert_eq!(list_counts(store), [40]);
+    assert_eq!(store.undo(json!({})), (16, vec![]));
 }
 
 #[test]

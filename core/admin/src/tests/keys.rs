@@ -206,8 +206,8 @@ fn key_calls_fail_without_a_quorum() {
 }
 
 #[test]
-fn failed_rotation_says_whether_it_may_have_taken_effect() {
-    for (nodes, down, is_unknown) in [(2, &[1][..], true), (3, &[1, 2][..], false)] {
+fn failed_rotation_says_whether_it_is_stored() {
+    for (nodes, down, is_stored) in [(2, &[1][..], true), (3, &[1, 2][..], false)] {
         let mut cluster = Cluster::replicated(nodes);
         let key = cluster.admin(0, "CreateKey", &Value::Null).ok();
         let id = key["accessKeyId"].as_str().expect("an id");
@@ -215,7 +215,7 @@ fn failed_rotation_says_whether_it_may_have_taken_effect() {
         let failed = cluster.admin(0, &format!("RotateKey?id={id}"), &Value::Null);
         assert_eq!(failed.error(), "503 ServiceUnavailable");
         let message = failed.json["message"].as_str().expect("a message");
-        assert_eq!(message.contains("may have taken effect"), is_unknown, "{message}");
-        assert_eq!(message.contains("--show-secret"), is_unknown, "{message}");
+        assert_eq!(message.contains("the change is stored"), is_stored, "{message}");
+        assert_eq!(message.contains("--show-secret"), is_stored, "{message}");
     }
 }

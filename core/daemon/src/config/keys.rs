@@ -396,7 +396,7 @@ pub(super) const ADMIN: Section = Section {
         TLS_ADDRESS,
         secret_key(
             "admin_token",
-            "none",
+            "a random token in the file `admin.token`",
             "\"6f8a1c0e5b7d93244ac15e08b2f7d960\"",
             "Admin token with full access, except for metrics: at least 16 visible ASCII \
              characters.",

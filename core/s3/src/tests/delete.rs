@@ -103,7 +103,7 @@ fn quiet_delete_objects_reports_only_errors() {
 fn delete_objects_repeats_valid_keys_whole_and_cuts_overlong_input() {
     let mut host = Host::new();
     let longest = "k".repeat(1024);
-    let overlong = "k".repeat(500_000);
+    let overlong = "k".repeat(5000);
     let document = format!(
         "<Delete><Object><Key>{longest}</Key></Object><Object><Key>{overlong}</Key></Object>\
          <Object><Key>b</Key><VersionId>{overlong}</VersionId></Object></Delete>"

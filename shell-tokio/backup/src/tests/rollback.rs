@@ -117,12 +117,26 @@ fn forgotten_report_proves_no_rollback_even_after_a_failed_run() {
 
 #[test]
 fn lost_version_stays_although_its_key_was_deleted_or_written_again() {
-    for (listed, kept) in [("4,-", "4,5"), ("4,7", "4,5,7"), ("4,7,-", "4,5,7,-")] {
+    for (listed, kept) in [("4,-", "4,5"), ("4,7", "4,5,7")] {
         let mut backup = ReportedBackup::roll_back();
         for _ in 0..5 {
             let report = backup.run(&format!("a=1 b=2 c=3 d={listed} e=6"), |_| {});
             assert!(report.describe_failure().is_some());
             assert_eq!(backup.bench.read_state(report.run)["d"].join(","), kept);
         }
+    }
+}
+
+#[test]
+fn version_that_was_written_and_deleted_after_a_rollback_is_copied() {
+    let mut backup = ReportedBackup::roll_back();
+    for _ in 0..2 {
+        let report = backup.run("a=1 b=2 c=3 d=4,7,- e=6", |_| {});
+        assert!(report.describe_failure().is_some());
+        let mut versions = backup.bench.read_state(report.run)["d"].clone();
+        assert_eq!(versions.pop().unwrap(), "-");
+        // All versions of the tests have one date, which leaves their order open.
+        versions.sort();
+        assert_eq!(versions, ["4", "5", "7"]);
     }
 }

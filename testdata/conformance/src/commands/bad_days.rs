@@ -284,10 +284,14 @@ fn advice_for_a_dead_node_leads_to_three_copies() {
 #[ignore = "runs a cluster"]
 fn fix_and_two_joins_restore_three_copies_after_two_nodes_are_lost() {
     let [home, mut parents, mut office] = start_three_homes();
+    let created = home.json(&["token", "create", "laptop"]);
+    let stored = created["secretToken"].as_str().expect("a token");
     parents.daemon.kill();
     office.daemon.kill();
     home.wait_until_down("parents");
     home.wait_until_down("office");
+    // The lost nodes may have revoked this token.
+    home.expect_err(&["--token", stored, "node", "invite"], 1, "mews fix");
     let kinds = [ChoiceKind::Replace, ChoiceKind::AcceptLoss, ChoiceKind::Invite];
     wait_until("the question", || !home.list_choices(&kinds).is_empty());
     let version = home.read_status().layout_version;
