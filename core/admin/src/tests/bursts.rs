@@ -55,7 +55,8 @@ fn first_page_of_an_interrupted_deletion_is_offered_and_returns() {
     assert_eq!(store.get("/bucket/k0"), None);
     // The outcome of the second page is unknown, so the burst includes it.
     assert_eq!(list_counts(store), [40]);
-    assert_eq!(store.undo(json!({})), (16, vec![]));
+    store.undo(json!({}));
+    assert!((0..40).all(|number| store.get(&format!("/bucket/k{number}")).is_some()));
 }
 
 #[test]

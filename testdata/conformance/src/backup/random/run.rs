@@ -165,6 +165,7 @@ impl Run {
     pub fn inherit_vanished_buckets(&mut self, previous: &Self) {
         let vanished =
             previous.list_all_buckets().filter(|it| self.find_namesake(&it.name).is_none());
-        self.former = vanished.cloned().collect();
+        let vanished: Vec<_> = vanished.cloned().collect();
+        self.former.extend(vanished);
     }
 }
