@@ -22,14 +22,19 @@ pub fn strip_marks(bucket: &mut BucketRecord) -> bool {
 }
 
 /// Strips the marks of all buckets, and returns the names of the marked ones by their IDs.
-pub fn take_unfinished(buckets: &mut [BucketRecord]) -> BTreeMap<String, String> {
+///
+/// It also removes the buckets that a restore has created, but not yet named. They are empty. As
+/// buckets of their own in the backup, they would keep the repeated restore from filling them.
+pub fn take_unfinished(buckets: &mut Vec<BucketRecord>) -> BTreeMap<String, String> {
     let mut unfinished = BTreeMap::new();
-    for bucket in buckets {
-        if strip_marks(bucket) {
-            let name = bucket.global_aliases.first().unwrap_or(&bucket.id);
-            unfinished.insert(bucket.id.clone(), name.clone());
+    buckets.retain_mut(|bucket| {
+        if !strip_marks(bucket) {
+            return true;
         }
-    }
+        let name = bucket.global_aliases.first();
+        unfinished.insert(bucket.id.clone(), name.unwrap_or(&bucket.id).clone());
+        name.is_some() || bucket.grants.iter().any(|grant| !grant.local_aliases.is_empty())
+    });
     unfinished
 }
 

@@ -48,3 +48,17 @@ fn failed_objects_stay_in_the_backup_until_the_bucket_is_kept() {
     site.run_ok(&["fix", problem, "keepBucket", "--yes"]);
     assert_eq!(site.json(&["backup", &backup])["retired"], 1);
 }
+
+#[test]
+fn restore_that_was_killed_before_naming_its_bucket_continues_after_a_backup() {
+    let site = Site::start();
+    let backup = site.path("backup");
+    site.create_bucket("videos").put("a", b"content");
+    site.run_ok(&["backup", &backup]);
+    site.run_ok(&["bucket", "delete", "videos", "--force", "--yes"]);
+    let restore = ["restore", &backup, "--yes", "--allow-access"];
+    site.interrupt_command(&restore, ("POST", "AddBucketAlias"));
+    site.run_ok(&["backup", &backup]);
+    site.expect(&restore, 0, "Copied 1 object");
+    assert_eq!(site.json(&["bucket", "list"]).as_array().map(Vec::len), Some(2));
+}
