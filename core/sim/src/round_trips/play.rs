@@ -132,6 +132,7 @@ impl Player {
         let ids: Vec<String> = stress.cluster.hosts.iter().map(|it| it.node.to_string()).collect();
         let mut variables = Variables::new(setting.size);
         variables.set("token", vec![ADMIN_TOKEN.to_owned()]);
+        variables.set("nodetoken", vec![ADMIN_TOKEN.to_owned()]);
         variables.set("key", vec![access_key().id]);
         variables.set("node0", vec![ids[0].clone()]);
         variables.set("short0", vec![format!("{:.16}", ids[0])]);

@@ -111,6 +111,7 @@ fn build_request(
     let body = Bytes::copy_from_slice(body.as_bytes());
     // Browsers sign neither preflights nor forms.
     let is_signed = method != "OPTIONS" && !body.starts_with(b"--");
+    let has_own_token = headers.iter().any(|(name, _)| name == "authorization");
     let mut head = RequestHead {
         method: method.to_owned(),
         target: target.into_bytes(),
@@ -124,7 +125,7 @@ fn build_request(
     add("content-length", body.len().to_string());
     if is_s3 {
         add("host", "s3.example".to_owned());
-    } else {
+    } else if !has_own_token {
         add("authorization", format!("Bearer {token}"));
     }
     if is_s3 && is_signed {

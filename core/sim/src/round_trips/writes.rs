@@ -95,7 +95,7 @@ fn hung_own_disk_delays_a_put_between_homes_by_under_a_second() {
 
 /// The connection stays up, so nothing but the writer's report starts a sync.
 #[test]
-#[ignore = "slow without `--profile sim`"]
+#[ignore = "left to .ci/run"]
 fn held_replica_soon_fetches_a_write_whose_answer_came_too_late() {
     let stress = &mut start_cluster(&[0, 1]);
     wait(stress, Duration::from_mins(2));
