@@ -4,7 +4,8 @@
 //! intent again without a check. The fetch brings back the drops that other nodes have.
 //!
 //! The local rows of a forgotten drop go only if the other holders lack them too. Otherwise, a
-//! repair would restore their references, and report rightly deleted blocks as lost.
+//! repair would restore their references, and report rightly deleted blocks as lost. If no other
+//! holder answers, the data gets an abandoned intent, so that the intents job asks them later.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,10 @@ use mews_cluster::{
     node::{control, pace::WorkKind},
     task::Cx,
 };
-use mews_domain::pager::{Pager, page_limit};
+use mews_domain::{
+    data::intent_op,
+    pager::{Pager, page_limit},
+};
 use mews_store::{
     Rows, Table,
     filter::list_named_ids,
@@ -41,13 +45,20 @@ pub(super) async fn forget_all(cx: &Cx) -> Result<(), PeerError> {
     for table in [Table::Intent, Table::BlockRef] {
         let mut pager = Pager::local(cx, table, key::ALL);
         while let Some(rows) = pager.next_page().await? {
+            let mut open_intents = Vec::new();
             if table == Table::Intent {
                 // A salvage may have lost the queued cleanup.
-                let checks = list_dropped(cx, &rows).map(ForgottenDrop::remove_erased_data);
-                run_concurrently(CONCURRENT_CHECKS, checks.collect()).await?;
+                let checks = list_dropped(cx, &rows).map(|it| async move {
+                    let is_judged = it.remove_erased_data().await?;
+                    let intent = intent_op(it.position, it.id, IntentRow::Abandoned);
+                    Ok::<_, PeerError>((!is_judged).then_some(intent))
+                });
+                let results = run_concurrently(CONCURRENT_CHECKS, checks.collect()).await?;
+                open_intents.extend(results.into_iter().flatten());
             }
             count += rows.len();
             count -= forget_drops(cx, table, rows).await?.len();
+            commit_local(cx, open_intents).await?;
             rest_after_page(&pager, WorkKind::Recovery).await;
         }
     }
@@ -113,12 +124,13 @@ struct ForgottenDrop<'a> {
 
 impl ForgottenDrop<'_> {
     /// Removes the local rows under the ID that the other holders have erased, and likewise the
-    /// lists of the parts. The recovery judges their references later.
-    async fn remove_erased_data(self) -> Result<(), PeerError> {
+    /// lists of the parts. The recovery judges their references later. Returns false if a list under
+    /// the ID itself stays because no other holder answers.
+    async fn remove_erased_data(self) -> Result<bool, PeerError> {
         let Self { cx, position, id } = self;
         if !cx.view().ring.holds(cx.view().node, position) {
             // The recovery and the hand-over judge each row there.
-            return Ok(());
+            return Ok(true);
         }
         for table in [Table::Part, Table::Manifest] {
             let pager = Pager::local(cx, table, key::data_range(position, id));
@@ -136,21 +148,24 @@ impl ForgottenDrop<'_> {
         self.remove_erased_list().await
     }
 
-    async fn remove_erased_list(self) -> Result<(), PeerError> {
+    /// Returns false if rows stay because no other holder answers.
+    async fn remove_erased_list(self) -> Result<bool, PeerError> {
         let list = key::data_range(self.position, self.id);
         let mut pager = Pager::local(self.cx, Table::BlockList, list);
+        let mut is_judged = true;
         while let Some(rows) = pager.next_page().await? {
-            self.remove_erased_rows(Table::BlockList, rows).await?;
+            is_judged &= self.remove_erased_rows(Table::BlockList, rows).await?;
         }
-        Ok(())
+        Ok(is_judged)
     }
 
-    async fn remove_erased_rows(self, table: Table, mut rows: Rows) -> Result<(), PeerError> {
+    /// Returns false if the rows stay because no other holder answers.
+    async fn remove_erased_rows(self, table: Table, mut rows: Rows) -> Result<bool, PeerError> {
         let Self { cx, position, id } = self;
         let view = cx.view();
         rows.retain(|(_, value)| !value.is_damaged());
         if rows.is_empty() {
-            return Ok(());
+            return Ok(true);
         }
         let read = Testimony::ask_about(table, rows.iter().map(|(row_key, _)| row_key.clone()));
         let mut holders = view.ring.holders(position);
@@ -169,7 +184,7 @@ impl ForgottenDrop<'_> {
         // A left-out node would send the rows later, and its queued cleanup asks no holder either.
         let is_handing_over = !view.ring.holds(view.node, position);
         if has_other_holders && answers.is_empty() && !is_handing_over {
-            return Ok(());
+            return Ok(false);
         }
         let mut ops = Vec::new();
         for (at, (row_key, _)) in rows.into_iter().enumerate() {
@@ -177,6 +192,7 @@ impl ForgottenDrop<'_> {
                 ops.push(remove_op(table, row_key));
             }
         }
-        commit_local(cx, ops).await
+        commit_local(cx, ops).await?;
+        Ok(true)
     }
 }

@@ -203,6 +203,22 @@ fn rows_of_a_forgotten_drop_stay_while_no_other_holder_answers() {
 }
 
 #[test]
+fn drop_that_no_other_holder_could_confirm_is_judged_once_all_answer() {
+    for (mut cluster, list_rows) in [(three_replicas(), 0), (cluster_with_old_object(), 2)] {
+        let dropped = intent_op(shard_position(), test_id(5), IntentRow::Dropped);
+        cluster.hosts[2].apply_ops([data_ops(5), vec![dropped]].concat());
+        begin_recovery(&mut cluster, 2);
+        cluster.set_down(&[0, 1]);
+        cluster.run(2, Job::Sync);
+        assert_eq!(cluster.hosts[2].count(Table::BlockList), 2);
+        cluster.set_down(&[]);
+        end_recovery(&mut cluster, 2);
+        cluster.run_jobs_for_days();
+        cluster.assert_rows(Table::BlockList, list_rows);
+    }
+}
+
+#[test]
 fn a_deletion_that_only_a_restored_node_has_stays_in_force_and_frees_its_data() {
     let mut cluster = cluster_with_old_object();
     cluster.hosts[2].apply_ops(vec![object_op(2, Content::Deleted)]);
