@@ -5,9 +5,9 @@
 //!
 //! The local rows of a forgotten drop go only if the other holders lack them too. Otherwise, a
 //! repair would restore their references, and report rightly deleted blocks as lost. If no other
-//! holder answers, the data gets an abandoned intent, so that the intents job asks them later.
+//! holder answers, the data gets an open intent again, so that the intents job asks them later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Position, VersionId};
 use mews_cluster::{
@@ -20,7 +20,7 @@ use mews_domain::{
     pager::{Pager, page_limit},
 };
 use mews_store::{
-    Rows, Table,
+    Op, Rows, Table,
     filter::list_named_ids,
     table::{self, key, queue::QueueItem, upload::IntentRow},
 };
@@ -44,21 +44,16 @@ pub(super) async fn forget_all(cx: &Cx) -> Result<(), PeerError> {
     let mut count = forget_queued_drops(cx).await?;
     for table in [Table::Intent, Table::BlockRef] {
         let mut pager = Pager::local(cx, table, key::ALL);
-        while let Some(rows) = pager.next_page().await? {
-            let mut open_intents = Vec::new();
+        while let Some(mut rows) = pager.next_page().await? {
+            count += rows.len();
             if table == Table::Intent {
                 // A salvage may have lost the queued cleanup.
-                let checks = list_dropped(cx, &rows).map(|it| async move {
-                    let is_judged = it.remove_erased_data().await?;
-                    let intent = intent_op(it.position, it.id, IntentRow::Abandoned);
-                    Ok::<_, PeerError>((!is_judged).then_some(intent))
-                });
-                let results = run_concurrently(CONCURRENT_CHECKS, checks.collect()).await?;
-                open_intents.extend(results.into_iter().flatten());
+                let checks = list_dropped(cx, &rows).map(ForgottenDrop::remove_data_or_reopen);
+                let reopened = run_concurrently(CONCURRENT_CHECKS, checks.collect()).await?;
+                let reopened: BTreeSet<_> = reopened.into_iter().flatten().collect();
+                rows.retain(|(row_key, _)| !reopened.contains(row_key));
             }
-            count += rows.len();
             count -= forget_drops(cx, table, rows).await?.len();
-            commit_local(cx, open_intents).await?;
             rest_after_page(&pager, WorkKind::Recovery).await;
         }
     }
@@ -123,6 +118,22 @@ struct ForgottenDrop<'a> {
 }
 
 impl ForgottenDrop<'_> {
+    /// If the list has to stay, replaces the dropped intent by that of an interrupted write, and
+    /// returns its key. An abandoned intent would not do: if the data is in use, that would refuse
+    /// its copies, and keep its lost references from being restored.
+    async fn remove_data_or_reopen(self) -> Result<Option<Vec<u8>>, PeerError> {
+        let Self { cx, position, id } = self;
+        if self.remove_erased_data().await? {
+            return Ok(None);
+        }
+        let row_key = key::intent(position, id);
+        let earlier_boot = cx.view().boot.wrapping_sub(1);
+        let intent = IntentRow::writing(earlier_boot, cx.view().node, None);
+        let forget = Op::Forget { table: Table::Intent, key: row_key.clone() };
+        commit_local(cx, vec![forget, intent_op(position, id, intent)]).await?;
+        Ok(Some(row_key))
+    }
+
     /// Removes the local rows under the ID that the other holders have erased, and likewise the
     /// lists of the parts. The recovery judges their references later. Returns false if a list under
     /// the ID itself stays because no other holder answers.
