@@ -506,15 +506,6 @@ impl Stress {
         self.wait_for_one_layout()
     }
 
-    /// Waits until all replicas have the same rows, and every block that these refer to.
-    fn wait_for_equal_replicas(&mut self) -> Result<(), String> {
-        // The cleanup of an old upload is postponed by an hour if a holder does not answer.
-        self.wait_until("the replicas were not equal", 2 * HOUR, MINUTE, |stress| {
-            let lacks = convergence::compare_replicas(&stress.cluster);
-            if lacks.is_empty() { Ok(()) } else { Err(lacks.join("; ")) }
-        })
-    }
-
     pub(crate) fn add_trace_line(&mut self, what: &str) {
         let world = &mut self.cluster.world;
         world.trace.record(world.now, format_args!("{what}"));

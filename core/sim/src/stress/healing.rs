@@ -6,7 +6,7 @@ use std::time::Duration;
 use mews_core::{
     admin,
     admin_api::call::Call,
-    domain::loss::LOSS_KEY,
+    domain::loss::{LOSS_KEY, WITNESS_KEY, Witness},
     id::{ClusterId, Hash, Position},
     node::status::Status,
     placement::layout::{Parameters, Redundancy},
@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::{CONVERGE_TIMEOUT, MONTH, RECOVERY_TIME, Stress, health::STATUS_AGE_MAX};
 use crate::{
-    copies,
+    convergence, copies,
     disk_faults::DiskFault,
     host::{Crash, Host, SCRUB_INTERVAL},
     planted::{BECOMES_WHOLE, COUNTS_ON_EVIDENCE},
@@ -280,6 +280,32 @@ impl Stress {
             }
         }
         has_found_rows
+    }
+
+    /// Waits until all replicas have the same rows, and every block that these refer to.
+    pub(crate) fn wait_for_equal_replicas(&mut self) -> Result<(), String> {
+        let wait = |stress: &mut Self| {
+            // The cleanup of an old upload is postponed by an hour if a holder does not answer.
+            let limit = Duration::from_hours(2);
+            stress.wait_until("the replicas were not equal", limit, Duration::from_mins(1), |it| {
+                let lacks = convergence::compare_replicas(&it.cluster);
+                if lacks.is_empty() { Ok(()) } else { Err(lacks.join("; ")) }
+            })
+        };
+        match wait(self) {
+            Err(_) if self.has_late_witness() && self.discard_held_rows() => wait(self),
+            result => result,
+        }
+    }
+
+    /// Whether a member cannot prove that it has never lost a row, as after a layout change that
+    /// came before a founder's first sync. A returning node must then ask about its early rows.
+    fn has_late_witness(&self) -> bool {
+        self.members.iter().any(|host| {
+            let row = self.cluster.hosts[*host].inspect(|rows| rows.get(Table::Meta, WITNESS_KEY));
+            let witness = row.ok().and_then(|row| Witness::decode(row.as_ref()));
+            witness.is_some_and(|it| it.since > Witness::default().since)
+        })
     }
 
     /// Unused data stays until the operator has accepted each loss. The acceptance excuses nothing
