@@ -254,13 +254,15 @@ pub fn to_json(event: &EventRow, region: &str) -> Value {
         }],
     });
     if event.minio_headers.is_some() {
-        add_minio_fields(&mut document["Records"][0], event);
+        convert_to_minio(&mut document["Records"][0], event);
     }
     document
 }
 
-/// Only adds fields, because receivers may rely on the values of AWS.
-fn add_minio_fields(record: &mut Value, event: &EventRow) {
+/// Receivers that were written for MinIO select records by its names, and ignore all others.
+fn convert_to_minio(record: &mut Value, event: &EventRow) {
+    record["eventName"] = json!(format!("s3:{}", event.name));
+    record["eventSource"] = json!("minio:s3");
     record["requestParameters"]["principalId"] = record["userIdentity"]["principalId"].clone();
     record["requestParameters"]["region"] = record["awsRegion"].clone();
     let host = &record["requestParameters"]["sourceIPAddress"];

@@ -280,7 +280,7 @@ fn failed_test_event_is_not_repeated_and_delays_nothing() {
 }
 
 #[test]
-fn arn_of_minio_adds_its_fields() {
+fn arn_of_minio_gives_its_names_and_fields() {
     let mut host = setup_host();
     let rule = rule_xml("arn:minio:sqs::photos:webhook", &ALL_EVENTS, "");
     assert_eq!(put_rules(&mut host, &rule), "200");
@@ -288,13 +288,14 @@ fn arn_of_minio_adds_its_fields() {
     assert_eq!(host.send(put.header("x-amz-meta-my-owner", "a")).status, 200);
     assert_eq!(host.send(Req::new("DELETE", "/bucket/k")).status, 204);
     let events = deliver_events(&mut host);
+    assert!(events.iter().all(|event| event["Records"][0]["eventSource"] == "minio:s3"));
     let find_object = |name: &str| {
         let mut records = events.iter().map(|event| &event["Records"][0]);
         &records.find(|record| record["eventName"] == name).expect(name)["s3"]["object"]
     };
-    let created = find_object("ObjectCreated:Put");
+    let created = find_object("s3:ObjectCreated:Put");
     assert_eq!(created["contentType"], "image/png");
     let metadata = json!({ "content-type": "image/png", "X-Amz-Meta-My-Owner": "a" });
     assert_eq!(created["userMetadata"], metadata);
-    assert!(find_object("ObjectRemoved:Delete").get("userMetadata").is_none());
+    assert!(find_object("s3:ObjectRemoved:Delete").get("userMetadata").is_none());
 }
