@@ -1,8 +1,11 @@
 //! Event notifications: which changes of objects a bucket reports, and to which webhook.
 
+mod filter;
+
 use std::{sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+pub use filter::KeyFilter;
 use mews_base::{date, id::VersionId};
 use mews_store::{
     Op, Table,
@@ -60,18 +63,16 @@ pub fn is_webhook_name(name: &str) -> bool {
 }
 
 /// Whether a rule's event pattern, which may end with `*`, matches this event name.
-pub fn pattern_matches(pattern: &str, name: &str) -> bool {
+fn pattern_matches(pattern: &str, name: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(family) => name.starts_with(family),
         None => pattern == name,
     }
 }
 
-fn rule_matches(rule: &NotificationRule, name: &str, key: &[u8]) -> bool {
-    let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    key.starts_with(text(&rule.prefix).as_bytes())
-        && key.ends_with(text(&rule.suffix).as_bytes())
-        && rule.events.iter().any(|pattern| pattern_matches(pattern, name))
+/// Whether a rule asks for the event with this name.
+pub fn covers_event(rule: &NotificationRule, name: &str) -> bool {
+    rule.events.iter().any(|pattern| pattern_matches(pattern, name))
 }
 
 /// The data of a request or job from which its events are built.
@@ -100,12 +101,12 @@ struct ObjectChange<'a> {
 }
 
 impl EventContext {
-    /// The event and the key of its row, if a rule asks for it. The rules of a bucket do not
-    /// overlap.
+    /// The event and the key of its row, if a rule asks for it.
     fn build_event(&self, change: ObjectChange<'_>) -> Option<(Vec<u8>, EventRow)> {
         let ObjectChange { name, row_key, identity, sequencer, version, meta } = change;
         let key = key::parse_object_key(row_key);
-        let rule = self.rules.iter().find(|rule| rule_matches(rule, &name, key))?;
+        let rules = self.rules.iter().filter(|rule| covers_event(rule, &name));
+        let rule = filter::find_rule(rules, &String::from_utf8_lossy(key))?;
         let event = EventRow {
             name: name.trim_start_matches("s3:").to_owned(),
             row_key: row_key.to_vec(),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mews_base::time::Stamp;
 use mews_cluster::task::Cx;
 use mews_domain::notification::{
-    EVENT_NAMES, TEST_EVENT, enqueue_op, is_minio_arn, pattern_matches, webhook_name,
+    EVENT_NAMES, KeyFilter, TEST_EVENT, covers_event, enqueue_op, is_minio_arn, webhook_name,
 };
 use mews_store::table::{
     access::{BucketRow, Lww},
@@ -132,12 +132,12 @@ impl Setting for Notifications {
                 let both = format!("{}, {}", before.id, rule.id);
                 return Err(S3Error::invalid_argument("Id", both, message));
             }
+            if rules.len() == RULES_MAX {
+                return Err(xml::malformed_error(&format!(
+                    "it has more than {RULES_MAX} configurations"
+                )));
+            }
             rules.push(rule);
-        }
-        if rules.len() > RULES_MAX {
-            return Err(xml::malformed_error(&format!(
-                "it has more than {RULES_MAX} configurations"
-            )));
         }
         Ok(rules)
     }
@@ -156,18 +156,8 @@ impl Setting for Notifications {
 
 /// Whether an event may match both rules.
 fn rules_overlap(a: &NotificationRule, b: &NotificationRule) -> bool {
-    let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let prefixes = [text(&a.prefix), text(&b.prefix)];
-    let suffixes = [text(&a.suffix), text(&b.suffix)];
-    let [one, other] = &prefixes;
-    let prefixes_overlap = one.starts_with(other) || other.starts_with(one);
-    let [one, other] = &suffixes;
-    let suffixes_overlap = one.ends_with(other) || other.ends_with(one);
-    let covered =
-        |rule: &NotificationRule, name| rule.events.iter().any(|each| pattern_matches(each, name));
-    prefixes_overlap
-        && suffixes_overlap
-        && EVENT_NAMES.iter().any(|name| covered(a, name) && covered(b, name))
+    EVENT_NAMES.iter().any(|name| covers_event(a, name) && covers_event(b, name))
+        && KeyFilter::of(a).overlaps(&KeyFilter::of(b))
 }
 
 impl EventRuleXml {

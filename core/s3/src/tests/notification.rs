@@ -35,6 +35,7 @@ fn filter_xml(prefix: &str, suffix: &str) -> String {
 }
 
 const ARN: &str = "arn:mews:webhook:::photos";
+const MINIO_ARN: &str = "arn:minio:sqs::photos:webhook";
 const CREATED: &str = "s3:ObjectCreated:*";
 const ALL_EVENTS: [&str; 3] = [CREATED, "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*"];
 
@@ -65,7 +66,7 @@ fn notification_configuration_is_set_read_and_deleted() {
     let mut host = setup_host();
     let rules = "<TopicConfiguration><Id>a</Id><Topic>arn:aws:sns:eu-west-1:123456789012:other</\
                  Topic><Event>s3:ObjectRemoved:Delete</Event></TopicConfiguration>";
-    let second = rule_xml("arn:minio:sqs::photos:webhook", &[CREATED], &filter_xml("a/", ".jpg"));
+    let second = rule_xml(MINIO_ARN, &[CREATED], &filter_xml("a/", ".jpg"));
     assert_eq!(put_rules(&mut host, &format!("{rules}{second}")), "200");
     let read = host.send(Req::get("/bucket?notification")).text().to_owned();
     assert!(read.contains(rules), "{read}");
@@ -117,6 +118,7 @@ fn invalid_notification_configurations_are_refused() {
         ),
         (two("", ""), "400 InvalidArgument"),
         (two(&filter_xml("a", ".jpg"), &filter_xml("ab", "g")), "400 InvalidArgument"),
+        (two(&filter_xml("a+b", ""), &filter_xml("a%20", "")), "400 InvalidArgument"),
         (two(&filter_xml("a", ".jpg"), &filter_xml("ab", ".png")), "200"),
         (two(&filter_xml("a", ""), &filter_xml("b", "")), "200"),
     ] {
@@ -282,7 +284,7 @@ fn failed_test_event_is_not_repeated_and_delays_nothing() {
 #[test]
 fn arn_of_minio_gives_its_names_and_fields() {
     let mut host = setup_host();
-    let rule = rule_xml("arn:minio:sqs::photos:webhook", &ALL_EVENTS, "");
+    let rule = rule_xml(MINIO_ARN, &ALL_EVENTS, "");
     assert_eq!(put_rules(&mut host, &rule), "200");
     let put = Req::put("/bucket/k", "x").header("content-type", "image/png");
     assert_eq!(host.send(put.header("x-amz-meta-my-owner", "a")).status, 200);
@@ -298,4 +300,19 @@ fn arn_of_minio_gives_its_names_and_fields() {
     let metadata = json!({ "content-type": "image/png", "X-Amz-Meta-My-Owner": "a" });
     assert_eq!(created["userMetadata"], metadata);
     assert!(find_object("s3:ObjectRemoved:Delete").get("userMetadata").is_none());
+}
+
+#[test]
+fn encoded_filters_and_wildcards_select_their_keys() {
+    let mut host = setup_host();
+    let encoded = rule_xml(MINIO_ARN, &[CREATED], &filter_xml("year%3D2026/", ""));
+    let wildcard = rule_xml(MINIO_ARN, &[CREATED], &filter_xml("users/*/avatars/", "*.jpg"));
+    assert_eq!(put_rules(&mut host, &format!("{encoded}{wildcard}")), "200");
+    for key in ["year=2026/a", "year=2027/a", "users/7/avatars/a.jpg", "users/7/a.jpg"] {
+        put_ok(&mut host, &format!("/bucket/{key}"), "x");
+    }
+    assert_eq!(
+        deliver_event_names(&mut host),
+        ["s3:ObjectCreated:Put users/7/avatars/a.jpg", "s3:ObjectCreated:Put year%3D2026/a"]
+    );
 }
