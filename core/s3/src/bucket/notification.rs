@@ -126,11 +126,7 @@ impl Setting for Notifications {
                 return Err(S3Error::invalid_argument("Id", rule.id, message));
             }
             if let Some(before) = rules.iter().find(|before| rules_overlap(before, &rule)) {
-                let message = "Configuration is ambiguously defined. Cannot have overlapping \
-                     suffixes in two rules if the prefixes are overlapping for the same event \
-                     type.";
-                let both = format!("{}, {}", before.id, rule.id);
-                return Err(S3Error::invalid_argument("Id", both, message));
+                return Err(overlap_error(before, &rule));
             }
             if rules.len() == RULES_MAX {
                 return Err(xml::malformed_error(&format!(
@@ -158,6 +154,23 @@ impl Setting for Notifications {
 fn rules_overlap(a: &NotificationRule, b: &NotificationRule) -> bool {
     EVENT_NAMES.iter().any(|name| covers_event(a, name) && covers_event(b, name))
         && KeyFilter::of(a).overlaps(&KeyFilter::of(b))
+}
+
+/// `mc event add --ignore-existing` reports success if it gets MinIO's message. That is true only
+/// if the earlier rule sends all events of the later one, so other overlaps get the message of AWS.
+fn overlap_error(earlier: &NotificationRule, later: &NotificationRule) -> S3Error {
+    let is_repeated = earlier.arn == later.arn
+        && earlier.prefix == later.prefix
+        && earlier.suffix == later.suffix
+        && EVENT_NAMES.iter().all(|name| covers_event(earlier, name) || !covers_event(later, name));
+    let message = if is_repeated && is_minio_arn(&later.arn) {
+        "An object key name filtering rule defined with overlapping prefixes, overlapping \
+         suffixes, or overlapping combinations of prefixes and suffixes for the same event types."
+    } else {
+        "Configuration is ambiguously defined. Cannot have overlapping suffixes in two rules if \
+         the prefixes are overlapping for the same event type."
+    };
+    S3Error::invalid_argument("Id", format!("{}, {}", earlier.id, later.id), message)
 }
 
 impl EventRuleXml {

@@ -316,3 +316,23 @@ fn encoded_filters_and_wildcards_select_their_keys() {
         ["s3:ObjectCreated:Put users/7/avatars/a.jpg", "s3:ObjectCreated:Put year%3D2026/a"]
     );
 }
+
+#[test]
+fn only_a_repeated_rule_is_refused_in_the_words_that_mc_ignores() {
+    let mut host = setup_host();
+    let first = rule_xml(MINIO_ARN, &[CREATED], &filter_xml("a/", ""));
+    for (second, is_ignored) in [
+        (first.clone(), true),
+        (rule_xml(MINIO_ARN, &["s3:ObjectCreated:Put"], &filter_xml("a/", "")), true),
+        (rule_xml(MINIO_ARN, &ALL_EVENTS, &filter_xml("a/", "")), false),
+        (rule_xml(MINIO_ARN, &[CREATED], &filter_xml("*/b", "")), false),
+        (first.replace("photos", "other"), false),
+    ] {
+        let rules =
+            format!("<NotificationConfiguration>{first}{second}</NotificationConfiguration>");
+        let reply = host.send(Req::put("/bucket?notification", rules));
+        assert_eq!(reply.outcome(), "400 InvalidArgument", "{second}");
+        let words = "An object key name filtering rule defined with overlapping prefixes";
+        assert_eq!(reply.text().contains(words), is_ignored, "{second}");
+    }
+}
