@@ -6,6 +6,7 @@ mod denial;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 pub(crate) mod grant;
+pub(crate) mod many;
 mod others;
 #[cfg(test)]
 mod tests;
@@ -215,6 +216,28 @@ impl AccessCheck<'_> {
             Decision::Allow => true,
             Decision::Deny | Decision::OverBudget => false,
             Decision::NoMatch | Decision::NeedsTags => read.is_granted(),
+        }
+    }
+
+    /// Whether the sender of a listing may read these tags of a listed object. Fails if the policy
+    /// cannot be decided, because the client would take the object for untagged.
+    pub(super) fn may_read_tags(
+        &self,
+        key: &[u8],
+        version: Option<Version>,
+        tags: &Tags,
+    ) -> Result<bool, S3Error> {
+        let read =
+            AccessCheck { op: Operation::GetObjectTagging, key: Some(key), version, ..*self };
+        let existing = KnownTags::Read(Some(tags));
+        let document = KnownTags::Read(None);
+        match read.evaluate_policy(existing, document) {
+            Decision::Allow => Ok(true),
+            Decision::Deny => Ok(false),
+            Decision::NoMatch | Decision::NeedsTags => Ok(read.is_granted()),
+            Decision::OverBudget => {
+                Err(read.denied_error(Decision::OverBudget, existing, document))
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quick_xml::escape::partial_escape;
 use serde::Serialize;
 
+use super::tags::PageTags;
 use crate::{
     call::{OwnerXml, S3Call},
     error::S3Error,
@@ -156,13 +157,14 @@ pub(crate) fn format_entries(
     params: &ListRequest<'_>,
     listing: Listing,
     owner: Option<&OwnerXml>,
+    tags: &PageTags,
 ) -> Result<String, S3Error> {
     /// The length of an entry with a key of usual length.
     const ENTRY: usize = 320;
     let owner = owner.map(|owner| xml::to_element("Owner", owner)).transpose()?.unwrap_or_default();
     let mut contents = String::with_capacity(listing.entries.len() * ENTRY);
     let mut prefixes = String::new();
-    for entry in listing.entries {
+    for (index, entry) in listing.entries.into_iter().enumerate() {
         match entry {
             ListEntry::CommonPrefix { prefix, .. } => {
                 let prefix = CommonPrefix::new(params, &prefix);
@@ -171,7 +173,7 @@ pub(crate) fn format_entries(
             ListEntry::Row { key, value, .. } => {
                 // The store omits tombstones.
                 if let Some(object) = ObjectSummary::decode(&value).map_err(PeerError::Store)? {
-                    push_contents(&mut contents, params, &key, &object, &owner);
+                    push_contents(&mut contents, params, &key, &object, &owner, tags.get(&index));
                 }
             }
         }
@@ -193,6 +195,7 @@ fn push_contents(
     key: &[u8],
     object: &ObjectSummary<'_>,
     owner: &str,
+    tags: Option<&String>,
 ) {
     text.push_str("<Contents><Key>");
     // Stored keys are always UTF-8, and the strict check is the faster one.
@@ -224,5 +227,9 @@ fn push_contents(
     text.push_str(owner);
     text.push_str("<StorageClass>");
     text.push_str(meta::parse_storage_class(object.header(meta::CLASS_HEADER)));
-    text.push_str("</StorageClass></Contents>");
+    text.push_str("</StorageClass>");
+    if let Some(tags) = tags {
+        text.extend(["<UserTags>", &*partial_escape(tags.as_str()), "</UserTags>"]);
+    }
+    text.push_str("</Contents>");
 }

@@ -6,7 +6,10 @@ use mews_cluster::task::Cx;
 use mews_store::{ListStart, Table};
 use serde::Serialize;
 
-use super::page::{self, ListRequest};
+use super::{
+    page::{self, ListRequest},
+    tags,
+};
 use crate::{
     call::{OwnerXml, Response, S3Call},
     error::S3Error,
@@ -43,7 +46,8 @@ pub async fn list_objects(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
         .filter(|_| is_truncated && !params.delimiter.is_empty())
         .map(|last| params.encode_key(last));
     let owner = OwnerXml::of_listing(call);
-    let elements = page::format_entries(&params, listing, owner.as_ref())?;
+    let tags = tags::list_object_tags(cx, call, &listing).await?;
+    let elements = page::format_entries(&params, listing, owner.as_ref(), &tags)?;
     // SDKs do not decode the prefix, so it is encoded only if they could not parse the document
     // otherwise.
     let prefix = match params.prefix {

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::{
     page::{self, ListRequest},
-    token,
+    tags, token,
 };
 use crate::{
     call::{OwnerXml, Response, S3Call},
@@ -55,7 +55,8 @@ pub(crate) async fn list_objects_v2(cx: &Cx, call: &S3Call) -> Result<Response, 
     let next_continuation_token = next.map(|last| token::encode_token(bucket_name, last));
     let wants_owner = query.get("fetch-owner").filter(|text| text.eq_ignore_ascii_case("true"));
     let owner = wants_owner.and_then(|_| OwnerXml::of_listing(call));
-    let elements = page::format_entries(&params, listing, owner.as_ref())?;
+    let tags = tags::list_object_tags(cx, call, &listing).await?;
+    let elements = page::format_entries(&params, listing, owner.as_ref(), &tags)?;
     let document = ObjectsV2Xml {
         name: bucket_name,
         prefix: params.encode_text(params.prefix),

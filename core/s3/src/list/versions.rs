@@ -25,7 +25,10 @@ use mews_store::{
 };
 use serde::Serialize;
 
-use super::page::{self, CommonPrefix, ListRequest};
+use super::{
+    page::{self, CommonPrefix, ListRequest},
+    tags,
+};
 use crate::{
     call::{OwnerXml, Response, S3Call},
     error::{Code, S3Error},
@@ -81,6 +84,8 @@ struct VersionXml {
     checksum_type: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     storage_class: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user_tags: Option<String>,
 }
 
 pub(crate) async fn list_object_versions(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
@@ -90,17 +95,19 @@ pub(crate) async fn list_object_versions(cx: &Cx, call: &S3Call) -> Result<Respo
     let version_marker = query.get("version-id-marker").unwrap_or_default();
     let (entries, is_truncated) =
         list_entries(cx, call, &params, key_marker, version_marker).await?;
+    let mut tags = tags::list_version_tags(cx, call, &entries).await?;
     let last = entries.last().filter(|_| is_truncated);
     let next_version = last.and_then(|entry| entry.version.as_ref());
     let owner = OwnerXml::of_listing(call);
     // On AWS, a marker's owner has deleted the object. Markers do not store that, so any key would
     // be a false accusation.
     let marker_owner = owner.as_ref().map(|_| OwnerXml::of_bucket(call));
-    let versions = entries.iter().filter_map(|entry| {
+    let versions = entries.iter().enumerate().filter_map(|(index, entry)| {
         let VersionEntry { key, version, is_latest } = entry;
         let row = version.as_ref()?;
         let owner = if row.content.meta().is_some() { &owner } else { &marker_owner };
-        Some(version_element(params.encode_key(key), row, *is_latest, owner.as_ref()))
+        let tags = tags.remove(&index);
+        Some(version_element(params.encode_key(key), row, *is_latest, owner.as_ref(), tags))
     });
     let prefixes = entries.iter().filter(|entry| entry.version.is_none());
     let document = VersionsXml {
@@ -125,6 +132,7 @@ fn version_element(
     row: &ObjectRow,
     is_latest: bool,
     owner: Option<&OwnerXml>,
+    user_tags: Option<String>,
 ) -> VersionElement {
     let meta = row.content.meta();
     let checksum = meta.and_then(|meta| meta.checksum.as_ref());
@@ -139,6 +147,7 @@ fn version_element(
         checksum_algorithm: checksum.map(|checksum| checksum.algorithm.name()),
         checksum_type: checksum.map(|checksum| checksum.scope.name()),
         storage_class: meta.map(|meta| storage_class_of(&meta.headers)),
+        user_tags,
     };
     if meta.is_some() {
         VersionElement::Version(element)
@@ -149,11 +158,11 @@ fn version_element(
 
 /// An entry of the listing.
 #[derive(Debug)]
-struct VersionEntry {
+pub(super) struct VersionEntry {
     /// The key, or a common prefix.
-    key: Vec<u8>,
+    pub(super) key: Vec<u8>,
     /// `None` for a common prefix.
-    version: Option<ObjectRow>,
+    pub(super) version: Option<ObjectRow>,
     is_latest: bool,
 }
 

@@ -192,6 +192,7 @@ fn list_requests(store: &Fixture, guess: &str) -> Vec<Req> {
                     build(&format!("prefix={key}&{markers}"), ""),
                     build(&format!("prefix={key}&marker=a"), ""),
                     build(&format!("prefix={key}&list-type=2&start-after=a"), ""),
+                    build(&format!("prefix={key}&metadata=true"), ""),
                 ]);
             }
         }

@@ -19,6 +19,7 @@ mod lifecycle;
 mod list;
 mod lock;
 mod long_input;
+mod minio;
 mod multipart;
 mod notification;
 mod policy;

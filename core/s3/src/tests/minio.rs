@@ -1,0 +1,76 @@
+//! Each extension of MinIO has its effect, or fails.
+
+use mews_core::testing::{Host, Req};
+use serde_json::json;
+
+use super::put_ok;
+
+fn put_tagged(host: &mut Host, key: &str, tags: &str) {
+    let put = Req::put(&format!("/bucket/{key}"), "x").header("x-amz-tagging", tags);
+    assert_eq!(host.send(put).outcome(), "200");
+}
+
+fn enable_versioning(host: &mut Host) {
+    let document = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    put_ok(host, "/bucket?versioning", document);
+}
+
+/// Each statement is an effect, an action and a resource, for everybody.
+fn set_policy(host: &mut Host, statements: &[[&str; 3]]) {
+    let statements = statements.iter().map(|[effect, action, resource]| {
+        json!({
+            "Effect": effect, "Principal": "*", "Action": format!("s3:{action}"),
+            "Resource": format!("arn:aws:s3:::{resource}"),
+        })
+    });
+    let policy = json!({ "Statement": Vec::from_iter(statements) });
+    assert_eq!(host.send(Req::put("/bucket?policy", policy.to_string())).outcome(), "204");
+}
+
+/// The key and the tags of each entry with tags.
+fn list_tags(host: &mut Host, req: Req) -> Vec<String> {
+    let reply = host.send(req);
+    assert_eq!(reply.outcome(), "200");
+    let entries = reply.text().split("<Key>").filter_map(|entry| {
+        let (key, rest) = entry.split_once("</Key>")?;
+        let (tags, _) = rest.split_once("<UserTags>")?.1.split_once("</UserTags>")?;
+        Some(format!("{key}: {tags}"))
+    });
+    entries.collect()
+}
+
+#[test]
+fn listings_have_tags_only_on_request() {
+    let mut host = Host::new();
+    enable_versioning(&mut host);
+    put_tagged(&mut host, "a/b", "folded=yes");
+    put_ok(&mut host, "/bucket/b", "x");
+    put_tagged(&mut host, "c", "old=yes");
+    put_tagged(&mut host, "c", "keep=a%3Db%20c&more=");
+    let mut list = |query| list_tags(&mut host, Req::get(&format!("/bucket?delimiter=/&{query}")));
+    let current = "c: keep=a%3Db%20c&amp;more=";
+    assert_eq!(list("metadata=true"), [current]);
+    assert_eq!(list("list-type=2&metadata=true"), [current]);
+    assert_eq!(list("versions&metadata=true"), [current, "c: old=yes"]);
+    assert!(list("list-type=2").is_empty());
+    assert!(list("versions&metadata=false").is_empty());
+}
+
+#[test]
+fn listings_have_only_the_tags_that_the_sender_may_read() {
+    let mut host = Host::new();
+    put_tagged(&mut host, "open", "a=1");
+    put_tagged(&mut host, "plain", "b=2");
+    put_tagged(&mut host, "secret", "c=3");
+    let statements = [
+        ["Allow", "ListBucket", "bucket"],
+        ["Allow", "GetObjectTagging", "bucket/open"],
+        ["Deny", "GetObjectTagging", "bucket/secret"],
+    ];
+    set_policy(&mut host, &statements);
+    let list = Req::get("/bucket?list-type=2&metadata=true");
+    assert_eq!(list_tags(&mut host, list.clone().anonymous()), ["open: a=1"]);
+    assert_eq!(list_tags(&mut host, list), ["open: a=1", "plain: b=2"]);
+    let versions = Req::get("/bucket?versions&metadata=true");
+    assert_eq!(list_tags(&mut host, versions), ["open: a=1", "plain: b=2"]);
+}
