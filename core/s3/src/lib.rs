@@ -22,6 +22,7 @@ pub mod event;
 mod health;
 mod history;
 pub mod list;
+mod minio;
 pub mod multipart;
 pub mod object;
 pub mod operator;

@@ -25,7 +25,7 @@ use crate::{
     error::{Code, S3Error},
     event,
     health::{self, HealthCheck},
-    history,
+    history, minio,
     object::{attributes, get},
     post,
     refusal::{Refusal, cors::trace_blocked_response, diagnose::diagnose_error},
@@ -264,6 +264,7 @@ pub(crate) async fn authorize_call(cx: &Cx, call: &mut S3Call) -> Result<(), S3E
     let allowed = access::authorize_request(cx.view(), cx.now().wall, request, key, found)?;
     grants?;
     request::check_supported(request)?;
+    minio::check_archives(request, found)?;
     if let Some(bucket) = bucket {
         bucket.event_context = event::build_context(cx, request, sender, bucket);
     }

@@ -1,9 +1,11 @@
 //! Each extension of MinIO has its effect, or fails.
 
-use mews_core::testing::{Host, Req};
-use serde_json::json;
+use mews_core::testing::{Host, Req, cluster::Cluster};
+use serde_json::{Value, json};
 
 use super::put_ok;
+
+const UNPACK: &str = "x-amz-meta-snowball-auto-extract";
 
 fn put_tagged(host: &mut Host, key: &str, tags: &str) {
     let put = Req::put(&format!("/bucket/{key}"), "x").header("x-amz-tagging", tags);
@@ -73,4 +75,32 @@ fn listings_have_only_the_tags_that_the_sender_may_read() {
     assert_eq!(list_tags(&mut host, list), ["open: a=1", "plain: b=2"]);
     let versions = Req::get("/bucket?versions&metadata=true");
     assert_eq!(list_tags(&mut host, versions), ["open: a=1", "plain: b=2"]);
+}
+
+#[test]
+fn archives_are_neither_unpacked_nor_listed() {
+    let mut host = Host::new();
+    let put = Req::put("/bucket/a.tar", "x");
+    assert_eq!(host.send(put.clone().header(UNPACK, "true")).outcome(), "501 NotImplemented");
+    assert_eq!(host.send(Req::get("/bucket/a.tar")).outcome(), "404 NoSuchKey");
+    assert_eq!(host.send(put.header(UNPACK, "false")).outcome(), "200");
+    for (prefix, outcome) in [("a.zip/", "501 NotImplemented"), ("a/", "200")] {
+        let list = Req::get(&format!("/bucket?list-type=2&prefix={prefix}"));
+        assert_eq!(host.send(list.header("x-minio-extract", "true")).outcome(), outcome);
+    }
+}
+
+#[test]
+fn restores_and_imports_keep_the_request_to_unpack_as_metadata() {
+    let mut cluster = Cluster::replicated(1);
+    let import = Req::put("/bucket/imported", "x").header("x-mews-import", "origin");
+    assert_eq!(cluster.send(0, import.header(UNPACK, "true")).outcome(), "200");
+    let info = cluster.admin(0, "GetBucketInfo?globalAlias=bucket", &Value::Null).ok();
+    let line = format!("PUT /backup/{}?key=restored", info["id"].as_str().unwrap());
+    let headers = [(UNPACK, "true".to_owned())];
+    assert_eq!(cluster.object_request_with(0, &line, "token", b"x", &headers).outcome(), "200");
+    for key in ["imported", "restored"] {
+        let stored = cluster.send(0, Req::get(&format!("/bucket/{key}")));
+        assert_eq!(stored.header(UNPACK), Some("true"), "{key}");
+    }
 }
