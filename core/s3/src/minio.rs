@@ -1,9 +1,18 @@
 //! Refuses the extensions of MinIO that would otherwise succeed without their effect. Programs also
 //! send them where they have none, and these requests pass.
 
-use mews_domain::bucket::find::ResolvedBucket;
+use mews_cluster::{quorum, task::Cx};
+use mews_domain::{
+    bucket::find::ResolvedBucket,
+    data::Target,
+    index::{self, ListKind},
+    object::row,
+};
+use mews_store::{ListQuery, table::access::BucketRow};
 
 use crate::{
+    access::AccessCheck,
+    call::S3Call,
     error::S3Error,
     object::meta::IMPORT_HEADER,
     request::{Operation, Request},
@@ -14,6 +23,9 @@ const UNPACK_HEADER: &str = "x-amz-meta-snowball-auto-extract";
 
 /// Makes MinIO treat a stored ZIP archive as a folder.
 const EXTRACT_HEADER: &str = "x-minio-extract";
+
+/// Makes MinIO delete all versions of an object, or a whole folder.
+const FORCE_HEADER: &str = "x-minio-force-delete";
 
 /// Whether a header has one of the values that MinIO takes for true.
 fn is_set(request: &Request, name: &str) -> bool {
@@ -45,4 +57,44 @@ pub(crate) fn check_archives(
         return Err(unsupported_error("Listing an archive", EXTRACT_HEADER));
     }
     Ok(())
+}
+
+/// Whether a DeleteObject asks for more than its current object.
+pub(crate) fn is_forced_deletion(request: &Request) -> bool {
+    is_set(request, FORCE_HEADER)
+}
+
+/// Refuses a forced deletion that would leave versions or a folder behind.
+pub(crate) async fn check_forced_deletion(
+    cx: &Cx,
+    call: &S3Call,
+    target: &Target,
+) -> Result<(), S3Error> {
+    if target.slot.is_some() {
+        return Err(unsupported_error("Deleting all versions of an object", FORCE_HEADER));
+    }
+    let mut folder = target.key().to_vec();
+    if !folder.ends_with(b"/") {
+        folder.push(b'/');
+    }
+    // A refusal would tell others that the folder exists.
+    let access = AccessCheck { key: Some(&folder), ..call.access(cx) };
+    if !access.may_list() {
+        return Ok(());
+    }
+    let stored = row::read(cx, target, false).await?;
+    let is_missing = stored.is_none_or(|stored| stored.row.content.meta().is_none());
+    if is_missing && has_objects(cx, call.bucket(), folder).await? {
+        return Err(unsupported_error("Deleting a folder", FORCE_HEADER));
+    }
+    Ok(())
+}
+
+async fn has_objects(cx: &Cx, bucket: &ResolvedBucket, prefix: Vec<u8>) -> Result<bool, S3Error> {
+    // While the bucket moves, only a confirmed row says which shards have the keys.
+    let confirmed: Option<BucketRow> =
+        if bucket.may_move(cx) { quorum::get_confirmed_row(cx, &bucket.id.0).await? } else { None };
+    let row = confirmed.as_ref().unwrap_or(&bucket.row);
+    let query = ListQuery { prefix, ..ListKind::Objects.first_page(bucket.id, 1) };
+    Ok(!index::list_page(cx, row, ListKind::Objects, query).await?.entries.is_empty())
 }

@@ -312,7 +312,7 @@ impl AccessCheck<'_> {
 
     /// Whether the sender may list with the object's key as the prefix, and so learn whether it
     /// exists.
-    fn may_list(&self) -> bool {
+    pub(super) fn may_list(&self) -> bool {
         let listing = AccessCheck { op: Operation::ListObjects, version: None, ..*self };
         listing.decide_access(KnownTags::Unread) == Ok(AccessGrant::Everything)
     }

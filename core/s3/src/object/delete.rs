@@ -16,7 +16,7 @@ use mews_store::table::object::{AttrValues, Content, VersionSlot};
 use crate::{
     call::{Response, S3Call},
     error::S3Error,
-    event,
+    event, minio,
     object::{
         conditional_write::{self, WriteCondition},
         version::{self, RemovedVersion},
@@ -47,6 +47,9 @@ pub(crate) async fn delete_object(cx: &Cx, call: &S3Call) -> Result<Response, S3
             RemovedVersion::Marker => response.header("x-amz-delete-marker", "true"),
             RemovedVersion::Object | RemovedVersion::Nothing => response,
         });
+    }
+    if minio::is_forced_deletion(&call.request) {
+        Box::pin(minio::check_forced_deletion(cx, call, &target)).await?;
     }
     // With several replicas, a read first would cost a second round trip, and a tombstone costs
     // little. But the deletion of an absent object is not to be reported.

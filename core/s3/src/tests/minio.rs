@@ -104,3 +104,43 @@ fn restores_and_imports_keep_the_request_to_unpack_as_metadata() {
         assert_eq!(stored.header(UNPACK), Some("true"), "{key}");
     }
 }
+
+fn force_delete(target: &str) -> Req {
+    Req::new("DELETE", &format!("/bucket/{target}")).header("x-minio-force-delete", "true")
+}
+
+#[test]
+fn forced_deletion_of_a_folder_is_refused() {
+    let mut host = Host::new();
+    put_ok(&mut host, "/bucket/users/7/scan", "x");
+    put_ok(&mut host, "/bucket/users/7", "x");
+    assert_eq!(host.send(force_delete("users/7")).outcome(), "204", "the object exists");
+    assert_eq!(host.send(Req::get("/bucket/users/7")).outcome(), "404 NoSuchKey");
+    for folder in ["users/7", "users/7/", "users"] {
+        assert_eq!(host.send(force_delete(folder)).outcome(), "501 NotImplemented", "{folder}");
+    }
+    assert_eq!(host.send(force_delete("user")).outcome(), "204", "no folder");
+    assert_eq!(host.send(Req::new("DELETE", "/bucket/users/7")).outcome(), "204");
+    assert_eq!(host.send(force_delete("users/7/scan")).outcome(), "204");
+    assert_eq!(host.send(force_delete("users/7")).outcome(), "204", "the folder is gone");
+}
+
+#[test]
+fn forced_deletion_reveals_no_folder_to_a_sender_who_may_not_list() {
+    let mut host = Host::new();
+    put_ok(&mut host, "/bucket/users/7/scan", "x");
+    set_policy(&mut host, &[["Allow", "DeleteObject", "bucket/*"]]);
+    assert_eq!(host.send(force_delete("users/7").anonymous()).outcome(), "204");
+}
+
+#[test]
+fn forced_deletion_in_a_versioned_bucket_must_name_a_version() {
+    let mut host = Host::new();
+    enable_versioning(&mut host);
+    let put = host.send(Req::put("/bucket/k", "x"));
+    assert_eq!(host.send(force_delete("k")).outcome(), "501 NotImplemented");
+    assert_eq!(host.send(Req::get("/bucket/k")).outcome(), "200");
+    let named = format!("k?versionId={}", put.header("x-amz-version-id").unwrap());
+    assert_eq!(host.send(force_delete(&named)).outcome(), "204");
+    assert_eq!(host.send(Req::get("/bucket/k")).outcome(), "404 NoSuchKey");
+}
