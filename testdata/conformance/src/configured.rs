@@ -24,12 +24,20 @@ test_both_daemons! {
 }
 
 #[test]
-fn bucket_list_of_minio_gets_a_warning_that_names_its_replacement() {
-    let variables = [("MINIO_DEFAULT_BUCKETS", "uploads,assets:download")];
+fn ignored_variables_of_minio_get_a_warning_that_names_their_replacement() {
+    let cases = [
+        ("MINIO_DEFAULT_BUCKETS", "uploads,assets:download", "MEWS_BUCKETS"),
+        ("MINIO_ACCESS_KEY", "root", "MEWS_ACCESS_KEY"),
+        ("MINIO_SECRET_KEY", "of-minio", "MEWS_SECRET_KEY"),
+        ("MINIO_CONFIG_ENV_FILE", "/etc/config.env", "MINIO_ROOT_USER"),
+    ];
+    let variables = cases.map(|(name, value, _)| (name, value));
     let daemon = Daemon::start_with(crate::programs::mewsd(), &variables);
-    let is_warning =
-        |line: &str| line.contains("MINIO_DEFAULT_BUCKETS") && line.contains("MEWS_BUCKETS");
-    crate::busy_board::wait_until("the warning", || daemon.output().lines().any(is_warning));
+    for (name, _, replacement) in cases {
+        let is_warning = |line: &str| line.contains(name) && line.contains(replacement);
+        crate::busy_board::wait_until(name, || daemon.output().lines().any(is_warning));
+    }
+    assert!(!daemon.output().contains("of-minio"));
 }
 
 fn write_with_mode(path: &Path, text: &str, mode: u32) {

@@ -85,12 +85,7 @@ pub fn apply_environment(
     {
         log::warn!("MINIO_ROOT_USER has no effect beside another access key, or on a joining node");
     }
-    if read_env("MINIO_DEFAULT_BUCKETS").is_some_and(|value| !value.is_empty()) {
-        log::warn!(
-            "MINIO_DEFAULT_BUCKETS has no effect; list the buckets in MEWS_BUCKETS instead, as in \
-             `uploads, assets:public`"
-        );
-    }
+    warn_of_ignored_variables(variables);
     let mut errors: Vec<String> = reader.errors.into_iter().map(|error| error.text).collect();
     for (key, token) in [("admin_token", &admin_token), ("metrics_token", &metrics_token)] {
         if token.as_deref().is_some_and(super::placeholders::is_placeholder) {
@@ -117,6 +112,24 @@ pub fn apply_environment(
     setup.admin_token = admin_token;
     setup.metrics_token = metrics_token;
     Ok(())
+}
+
+/// A container that has run MinIO before would otherwise lack its buckets or its key unexplained.
+fn warn_of_ignored_variables(variables: &[(String, String)]) {
+    for (name, _) in variables.iter().filter(|(_, value)| !value.is_empty()) {
+        let advice = match name.as_str() {
+            "MINIO_DEFAULT_BUCKETS" => {
+                "list the buckets in MEWS_BUCKETS instead, as in `uploads, assets:public`"
+            }
+            "MINIO_ACCESS_KEY" | "MINIO_ACCESS_KEY_FILE" => "set MEWS_ACCESS_KEY instead",
+            "MINIO_SECRET_KEY" | "MINIO_SECRET_KEY_FILE" => "set MEWS_SECRET_KEY instead",
+            "MINIO_CONFIG_ENV_FILE" => {
+                "set MINIO_ROOT_USER and MINIO_ROOT_PASSWORD in the environment instead"
+            }
+            _ => continue,
+        };
+        log::warn!("{name} has no effect; {advice}");
+    }
 }
 
 /// The root user of a container that has run MinIO before.
