@@ -43,7 +43,8 @@ impl AccessCheck<'_> {
         let error = self.no_permission_error();
         let no_tags = KnownTags::Read(None);
         if self.evaluate_policy(no_tags, no_tags) == Decision::Allow || self.is_granted() {
-            return error.because(Refusal::ObjectAbsent);
+            let has_leading_slash = self.key.is_some_and(|key| key.starts_with(b"/"));
+            return error.because(Refusal::ObjectAbsent { has_leading_slash });
         }
         error
     }

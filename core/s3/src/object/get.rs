@@ -32,6 +32,7 @@ use crate::{
         range::{self, RangeRequest},
         version,
     },
+    refusal::Refusal,
     resharding, sse,
 };
 
@@ -148,8 +149,9 @@ pub(crate) async fn read_requested(
 }
 
 pub(crate) fn no_such_key(target: &Target) -> S3Error {
-    S3Error::new(Code::NoSuchKey, "The specified key does not exist.")
-        .detail("Key", String::from_utf8_lossy(target.key()))
+    let error = S3Error::new(Code::NoSuchKey, "The specified key does not exist.")
+        .detail("Key", String::from_utf8_lossy(target.key()));
+    if target.key().starts_with(b"/") { error.because(Refusal::LeadingSlash) } else { error }
 }
 
 async fn build_response(

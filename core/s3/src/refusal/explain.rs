@@ -100,9 +100,14 @@ pub(super) fn state_reason(refusal: &Refusal, message: &str) -> String {
             "The bucket does not exist, and the key lacks the permission create-bucket.".to_owned()
         }
         Refusal::MissingPermission(grant) => describe_missing_grant(grant),
-        Refusal::ObjectAbsent => "The object does not exist. The answer is 403, not 404, because \
+        Refusal::LeadingSlash => {
+            "The object does not exist, and its key begins with a slash.".to_owned()
+        }
+        Refusal::ObjectAbsent { .. } => {
+            "The object does not exist. The answer is 403, not 404, because \
              the sender may not list the bucket."
-            .to_owned(),
+                .to_owned()
+        }
         Refusal::PolicyDeny { bucket, statement: Some((number, action)) } => {
             format!("Statement {number} of the policy of bucket {bucket} denies s3:{action}.")
         }
@@ -216,8 +221,13 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
              use a local alias."
                 .to_owned()
         }
+        Refusal::LeadingSlash | Refusal::ObjectAbsent { has_leading_slash: true } => {
+            "MinIO and Garage drop a slash at the beginning of a key, but Mews keeps it, as AWS \
+             does. If the object was imported from one of them, let the client drop the slash."
+                .to_owned()
+        }
         Refusal::MalformedSignature
-        | Refusal::ObjectAbsent
+        | Refusal::ObjectAbsent { has_leading_slash: false }
         | Refusal::PolicyTooCostly
         | Refusal::FormPolicy
         | Refusal::ObjectLock

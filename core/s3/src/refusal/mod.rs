@@ -92,7 +92,11 @@ pub(crate) enum Refusal {
     },
     MissingPermission(MissingGrant),
     /// The sender could read the object, but may not learn that it is absent.
-    ObjectAbsent,
+    ObjectAbsent {
+        has_leading_slash: bool,
+    },
+    /// The key of a missing object begins with a slash, which MinIO and Garage drop.
+    LeadingSlash,
     /// `statement` has the number and the action. It is `None` if this release cannot read the
     /// policy.
     PolicyDeny {
@@ -139,7 +143,8 @@ impl Refusal {
             Self::BucketInHost | Self::HostBeginsWithBucket { .. } => "AddressingStyle",
             Self::HostTakenAsBucket { .. } | Self::WebsiteOff { .. } => Code::NoSuchBucket.name(),
             Self::MayNotCreateBuckets { .. } | Self::MissingPermission(_) => "MissingPermission",
-            Self::ObjectAbsent => "ObjectAbsent",
+            Self::ObjectAbsent { .. } => "ObjectAbsent",
+            Self::LeadingSlash => Code::NoSuchKey.name(),
             Self::NotPublished { .. } => "NotPublished",
             Self::PolicyDeny { .. } => "PolicyDeny",
             Self::PolicyTooCostly => "PolicyTooCostly",

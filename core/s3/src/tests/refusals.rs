@@ -462,3 +462,20 @@ fn quota_refusal_tells_the_usage_to_the_trace_and_to_keys_that_see_it_in_the_con
         assert_eq!(reply.text().contains(USAGE), is_told, "{}", reply.text());
     }
 }
+
+#[test]
+fn missing_key_with_a_leading_slash_gets_a_hint() {
+    let mut store = Store::with_grant("--read");
+    let traced = store.expect_refusal(app_req("GET", "/bucket//in/k"), "begins with a slash");
+    assert!(traced.advice.contains("drop the slash"), "{traced:?}");
+    assert_eq!(store.expect_refusal(app_req("GET", "/bucket/in//k"), "not exist").advice, "");
+
+    let mut store = Store::new();
+    let statement = json!({
+        "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+        "Resource": "arn:aws:s3:::bucket/*",
+    });
+    store.expect_success(Req::put("/bucket?policy", json!({ "Statement": statement }).to_string()));
+    let traced = store.expect_refusal(app_req("GET", "/bucket//in/k"), "403, not 404");
+    assert!(traced.advice.contains("drop the slash"), "{traced:?}");
+}
