@@ -62,9 +62,9 @@ pub struct DesiredWebsite {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DesiredBucket {
     /// Additional global aliases.
-    pub aliases: Vec<String>,
+    pub aliases: Option<Vec<String>>,
     /// Local aliases, by the name of their key.
-    pub local_aliases: BTreeMap<String, Vec<String>>,
+    pub local_aliases: Option<BTreeMap<String, Vec<String>>>,
     /// The quota in bytes; `None` inside is unlimited.
     pub max_size: Option<Option<u64>>,
     /// The quota in objects; `None` inside is unlimited.
@@ -77,18 +77,19 @@ pub struct DesiredBucket {
     /// The origins of the file's own CORS rule, sorted. An empty list removes that rule.
     pub cors_origins: Option<Vec<String>>,
     /// The permissions of each key (read, write, owner), by the key's name.
-    pub allow: BTreeMap<String, [bool; 3]>,
+    pub allow: Option<BTreeMap<String, [bool; 3]>>,
 }
 
 impl DesiredBucket {
     /// The names of all keys in the bucket's settings.
     pub fn key_names(&self) -> impl Iterator<Item = &String> {
-        self.allow.keys().chain(self.local_aliases.keys())
+        let granted = self.allow.iter().flat_map(BTreeMap::keys);
+        granted.chain(self.local_aliases.iter().flat_map(BTreeMap::keys))
     }
 }
 
 /// The permissions, in the order of [`DesiredBucket::allow`].
-const PERMISSIONS: [&str; 3] = ["read", "write", "owner"];
+pub const PERMISSIONS: [&str; 3] = ["read", "write", "owner"];
 
 /// Parses a file. `Err` contains all errors in it.
 pub fn parse_state(text: &str) -> Result<DesiredState, Vec<String>> {
@@ -295,16 +296,18 @@ fn read_bucket(reader: &mut ConfigReader, buckets: Table, name: &str) -> Option<
     check_keys(reader, &at, table, &known);
     let [max_size, max_objects] = read_quotas(reader, table);
     Some(DesiredBucket {
-        aliases: read_strings(reader, table, "aliases"),
-        local_aliases: read_map(reader, table, "local_aliases", |reader, aliases, key| {
-            Some(read_strings(reader, aliases, key))
+        aliases: table.has("aliases").then(|| read_strings(reader, table, "aliases")),
+        local_aliases: table.has("local_aliases").then(|| {
+            read_map(reader, table, "local_aliases", |reader, aliases, key| {
+                Some(read_strings(reader, aliases, key))
+            })
         }),
         max_size,
         max_objects,
         website: read_website(reader, table, &at),
         public: read_public(reader, table, &at),
         cors_origins: read_cors_origins(reader, table),
-        allow: read_map(reader, table, "allow", read_permissions),
+        allow: table.has("allow").then(|| read_map(reader, table, "allow", read_permissions)),
     })
 }
 
@@ -437,16 +440,17 @@ mod tests {
         let day = Timestamp(1_896_048_000_000);
         assert_eq!(wanted.keys["guest"].expires, Some(Some(day)));
         let photos = &wanted.buckets["photos"];
-        assert_eq!(photos.aliases, ["pictures"]);
-        assert_eq!(photos.local_aliases["phone"], ["mine"]);
+        assert_eq!(photos.aliases, Some(vec!["pictures".to_owned()]));
+        assert_eq!(photos.local_aliases.as_ref().unwrap()["phone"], ["mine"]);
         assert_eq!(photos.max_size, Some(Some(200_000_000_000)));
         assert_eq!(photos.max_objects, Some(None));
         let site = DesiredWebsite { index: None, error: Some(Some("404.html".to_owned())) };
         assert_eq!(photos.website, Some(Some(site)));
         let shared = ["img/", "doc/"].map(str::to_owned);
         assert_eq!(photos.public, Some(Some(shared.into())));
-        assert_eq!(photos.allow["phone"], [true, true, false]);
-        assert_eq!(photos.allow["old"], [false; 3]);
+        let allow = photos.allow.as_ref().unwrap();
+        assert_eq!(allow["phone"], [true, true, false]);
+        assert_eq!(allow["old"], [false; 3]);
     }
 
     #[test]

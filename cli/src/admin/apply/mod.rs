@@ -1,6 +1,7 @@
 //! `mews apply`: changes the cluster to match a file.
 
 mod check;
+mod drift;
 mod file;
 mod namesakes;
 mod plan;
@@ -30,7 +31,8 @@ use super::{
 use crate::{page::Page, terminal};
 
 /// Apply a configuration file that declares keys, buckets and the layout. The command is idempotent
-/// and leaves anything not mentioned in the file unchanged.
+/// and leaves anything not mentioned in the file unchanged. If a bucket has further grants or
+/// aliases than the file lists, it prints the commands that remove them.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
@@ -54,7 +56,7 @@ use crate::{page::Page, terminal};
             }}                      # public read access; or true, or false\n  cors_origins = \
             [\"https://app.example.org\"]               # keeps other CORS rules\n  \
             allow = {{ phone = \
-            [\"read\", \"write\"], old = [] }}         # read, write, owner; exactly these",
+            [\"read\", \"write\"], old = [] }}         # read, write, owner; [] revokes all",
     error_code(0, "Applied, or nothing to change."),
     error_code(
         1,
@@ -105,6 +107,7 @@ pub fn run_apply(client: &Client, args: &ApplyArgs) -> Result<Output, Failure> {
     check::check_changes(&changes, &current, dir).map_err(refuse_file)?;
     // A differing secret must not hold back the other changes, so it only fails the result.
     let differences = secrets::find_differences(client, &wanted, &current, dir);
+    let drift = drift::find_drift(&wanted, &current);
     if !args.diff {
         let client = client.with_minimal_responses();
         let mut applier = ChangeApplier::new(&client);
@@ -114,11 +117,12 @@ pub fn run_apply(client: &Client, args: &ApplyArgs) -> Result<Output, Failure> {
         applier.apply_all(&changes, current.layout.map_or(0, |layout| layout.version))?;
     }
     let listed: Vec<_> = changes.iter().map(|change| change.to_json(Dialect::Apply)).collect();
-    let json = json!({ "applied": !args.diff, "changes": listed });
+    let json = json!({ "applied": !args.diff, "changes": listed, "drift": drift });
     let page = match (&changes[..], &differences[..]) {
         ([], [_, ..]) => Page::new(),
         _ => show_changes(&changes, args.diff),
     };
+    let page = page.append(drift::show_drift(&drift));
     let fails = !differences.is_empty() || (args.diff && !changes.is_empty());
     Ok(Output::with_page(json, page).with_failure(fails.then(|| differences.join("\n"))))
 }

@@ -103,10 +103,11 @@ fn plan_bucket(
         changes.push(Change::MakeBucket { bucket: name.clone(), alias: name.clone(), key: None });
         &empty
     });
-    for alias in wanted.aliases.iter().filter(|alias| !current.global_aliases.contains(alias)) {
+    let aliases = wanted.aliases.iter().flatten();
+    for alias in aliases.filter(|alias| !current.global_aliases.contains(alias)) {
         changes.push(Change::Alias { bucket: name.clone(), alias: alias.clone(), key: None });
     }
-    for (key, names) in &wanted.local_aliases {
+    for (key, names) in wanted.local_aliases.iter().flatten() {
         let grant = find_grant(current, all.keys.get(key));
         let has = grant.map_or_default(|grant| &grant.bucket_local_aliases[..]);
         for alias in names.iter().filter(|name| !has.contains(name)) {
@@ -147,7 +148,7 @@ fn plan_bucket(
             changes.push(Change::CorsOrigins { bucket: name.clone(), origins: origins.clone() });
         }
     }
-    for (key, desired) in &wanted.allow {
+    for (key, desired) in wanted.allow.iter().flatten() {
         let differences = compare_permissions(*desired, find_grant(current, all.keys.get(key)));
         for (permissions, change) in differences.into_iter().zip([Change::Allow, Change::Revoke]) {
             let bucket = name.clone();

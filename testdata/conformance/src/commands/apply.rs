@@ -206,3 +206,29 @@ fn differing_secret_fails_after_the_other_changes_are_applied() {
     fs::remove_file(&secret).expect("it exists");
     cli.expect(&apply, "No changes.");
 }
+
+#[test]
+fn apply_names_a_removed_member_with_commands_that_end_the_drift() {
+    let cli = &CliRunner::start(&crate::programs::mewsd());
+    let path = cli.daemon.dir().join("members.toml");
+    let apply = ["apply", "-f", path.to_str().unwrap()];
+    let stays = "[keys.stays]\n[buckets.docs]\nallow.stays = ['read']\n";
+    let leaves = "allow.leaves = ['write']\naliases = ['papers']\n[keys.leaves]";
+    fs::write(&path, format!("{stays}{leaves}")).unwrap();
+    cli.run_ok(&apply);
+    cli.run_ok(&["bucket", "allow", "docs", "--key", "leaves", "--read", "--prefix", "a/"]);
+
+    fs::write(&path, format!("{stays}aliases = []")).unwrap();
+    cli.expect(
+        &[&apply[..], &["--diff"]].concat(),
+        "(leaves) has the permissions write; read in a/",
+    );
+    cli.expect(&apply, "mews bucket unalias papers");
+    let result = cli.json(&apply);
+    let drift = result["drift"].as_array().unwrap();
+    assert_eq!(drift.len(), 2, "nothing is removed unasked: {result}");
+    for item in drift {
+        cli.run_ok(&Vec::from_iter(item["command"].as_str().unwrap().split(' ').skip(1)));
+    }
+    assert_eq!(cli.run_ok(&apply), "No changes.\n");
+}
