@@ -175,7 +175,7 @@ pub struct BucketWebsite {
     /// enable website hosting
     #[argh(switch)]
     pub allow: bool,
-    /// disable website hosting
+    /// disable website hosting, delete its settings, and print the command that restores them
     #[argh(switch)]
     pub deny: bool,
     /// index document (default: unchanged, or `index` from the configuration file)

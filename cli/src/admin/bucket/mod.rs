@@ -2,6 +2,7 @@
 
 mod args;
 pub mod cors;
+mod deleted_site;
 mod edit;
 mod empty;
 mod expire;
@@ -18,6 +19,7 @@ use args::{
     BucketAlias, BucketCleanup, BucketCommand, BucketCreate, BucketDelete, BucketInspect,
     BucketSetQuotas, BucketUnalias, BucketVersioning, BucketWebsite,
 };
+use deleted_site::DeletedSite;
 use mews_admin_api::{
     api::{
         self, AliasRequest, GetBucketInfoKey, GetBucketInfoResponse, ListBucketsResponseItem,
@@ -274,6 +276,7 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
     }
     let id = find::bucket_id(client, &args.bucket)?;
     let mut rules_before = 0;
+    let mut deleted = None;
     let json = edit::edit_bucket(client, &id, |before| {
         if let Some(host) = site::find_redirect_all(before).filter(|_| args.allow) {
             return Err(Failure::Failed(format!(
@@ -284,17 +287,24 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
         }
         let error = args.error.clone().map(|key| (key != "none").then_some(key));
         let documents = args.allow.then(|| merge_documents(before, args.index.clone(), error));
-        rules_before = site::list_rules(before).len();
+        // An attempt can take effect and still be repeated, and the next one finds no website.
+        if before.website_config.is_some() {
+            rules_before = site::list_rules(before).len();
+            deleted = DeletedSite::of(before).filter(|_| args.deny);
+        }
         Ok(build_website_change(documents))
     })?;
-    Output::parse(json, |bucket| {
-        let page = Page::new().line(site::describe_change(&bucket, rules_before));
-        if args.deny {
-            page.append(public::warn_if_public(&bucket))
-        } else {
-            page.append(endpoints::show_website(client, &bucket))
-        }
-    })
+    let bucket = json.parse()?;
+    let mut json = Value::from(json);
+    let mut page = Page::new().line(site::describe_change(&bucket, rules_before));
+    if args.allow {
+        return Ok(Output::with_page(json, page.append(endpoints::show_website(client, &bucket))));
+    }
+    if let Some(deleted) = deleted {
+        json["restoreCommand"] = json!(deleted.restore_command);
+        page = page.append(deleted.show());
+    }
+    Ok(Output::with_page(json, page.append(public::warn_if_public(&bucket))))
 }
 
 /// The call sets both documents, so an omitted one must be sent unchanged. The rules are kept

@@ -266,3 +266,37 @@ fn apply_declares_cors_origins_beside_other_rules_but_no_expiry() {
     cli.run_ok(&apply);
     assert_eq!(read_cors(cli), others);
 }
+
+#[test]
+fn disabled_website_is_restored_by_the_printed_command() {
+    let cli = &CliRunner::start(&programs::mewsd());
+    let read_info = || cli.json(&["bucket", "info", BUCKET]);
+    let deny = ["bucket", "website", BUCKET, "--deny"];
+    let rule = json!({
+        "Condition": { "KeyPrefixEquals": "old/" }, "Redirect": { "ReplaceKeyPrefixWith": "new/" },
+    });
+    for (access, shown) in [
+        (
+            json!({ "enabled": true, "indexDocument": "a.html", "errorDocument": "b.html" }),
+            "b.html",
+        ),
+        (json!({ "enabled": true, "routingRules": [rule] }), "old/...: redirect to /new/..."),
+        (
+            json!({ "enabled": true, "redirectAllRequestsTo": { "HostName": "o.example" } }),
+            "o.example",
+        ),
+    ] {
+        let update = json!({ "id": read_info()["id"], "body": { "websiteAccess": access } });
+        cli.run_ok(&["json-api", "UpdateBucket", &update.to_string()]);
+        let before = read_info()["websiteConfig"].take();
+        let output = cli.run_ok(&deny);
+        let (deleted, command) = output.split_once("To restore the website: mews ").unwrap();
+        assert!(deleted.contains(shown), "{output}");
+        assert_eq!(read_info()["websiteConfig"], Value::Null);
+        let words = command.lines().next().unwrap().split(' ').map(|word| word.trim_matches('\''));
+        cli.run_ok(&Vec::from_iter(words));
+        assert_eq!(read_info()["websiteConfig"], before);
+        assert!(cli.json(&deny)["restoreCommand"].is_string());
+    }
+    assert!(!cli.run_ok(&deny).contains("restore"));
+}
