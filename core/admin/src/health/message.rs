@@ -20,6 +20,8 @@ use mews_store::block::status::DiskState;
 
 use super::neighbours::find_neighbours;
 
+const WORKING: &str = "Everything works";
+
 /// A judged health, and the findings from which it follows.
 pub(super) struct Findings<'a> {
     pub status: &'a Status,
@@ -43,10 +45,10 @@ impl Findings<'_> {
         };
         let refusals = match &self.list_refusing_quotas()[..] {
             [] => String::new(),
-            [name] => format!("The quota of {name} refuses uploads. "),
-            names => format!("The quotas of {} refuse uploads. ", join_some(names)),
+            [name] => format!(" The quota of {name} refuses uploads."),
+            names => format!(" The quotas of {} refuse uploads.", join_some(names)),
         };
-        format!("{split}{refusals}{}.{backups}", self.describe_objects())
+        format!("{split}{}.{backups}{refusals}", self.describe_objects())
     }
 
     /// Includes accepted ones, because their uploads fail all the same.
@@ -54,11 +56,6 @@ impl Findings<'_> {
         let refusing = self.status.quota_problems.iter().filter(|it| it.is(code::QUOTA_FULL));
         let subjects = refusing.map(|problem| problem.subject.describe());
         subjects.map(|(kind, name)| format!("the {kind} {}", name.unwrap_or_default())).collect()
-    }
-
-    fn describe_working(&self) -> &'static str {
-        let has_refusals = !self.list_refusing_quotas().is_empty();
-        if has_refusals { "Everything else works" } else { "Everything works" }
     }
 
     fn describe_objects(&self) -> String {
@@ -71,8 +68,7 @@ impl Findings<'_> {
                 Some(_) => "Everything is safe if the zones fail independently",
                 None => "Everything is safe",
             };
-            let works = self.describe_working();
-            let mut text = describe_healthy(layout, survival, verdict, safe, works);
+            let mut text = describe_healthy(layout, survival, verdict, safe);
             if let Some(nodes) = neighbours {
                 let names = format_ids(&nodes);
                 text += &format!(
@@ -130,7 +126,7 @@ impl Findings<'_> {
         } else if self.health.failed_requests > 0 {
             "Objects can be read and written"
         } else {
-            self.describe_working()
+            WORKING
         }
     }
 
@@ -270,7 +266,6 @@ fn describe_healthy(
     survival: &Survival,
     verdict: &SurvivalResp,
     safe: &str,
-    works: &str,
 ) -> String {
     let copies = layout.parameters.replication;
     if copies == 1 {
@@ -278,7 +273,7 @@ fn describe_healthy(
             1 => "1 node".to_owned(),
             nodes => format!("1 of {nodes} nodes"),
         };
-        return format!("{works}. Each object has 1 copy, on {place}");
+        return format!("{WORKING}. Each object has 1 copy, on {place}");
     }
     let mut needed = survival.needed_for_objects.clone();
     let mut place = format!("in {}", format_count(verdict.zones, "zone", "zones"));
@@ -289,9 +284,9 @@ fn describe_healthy(
     let state = if verdict.is_safe {
         safe.to_owned()
     } else if needed.is_empty() {
-        works.to_owned()
+        WORKING.to_owned()
     } else {
-        format!("{works}, but not without {}", needed.format_alternatives())
+        format!("{WORKING}, but not without {}", needed.format_alternatives())
     };
     let promise = if survival.needed_for_objects.is_empty() {
         ", and any one of them may fail"

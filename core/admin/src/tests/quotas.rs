@@ -78,8 +78,8 @@ fn a_quota_that_refuses_uploads_is_a_problem_until_they_fit() {
     assert_eq!(list_problems(&mut cluster), ["quota-full:bucket"]);
     let health = cluster.admin(3, "GetClusterHealth", &Value::Null).ok();
     let message = health["message"].as_str().expect("text");
-    let beginning = "The quota of the bucket bucket refuses uploads. Everything else works.";
-    assert!(message.starts_with(beginning), "{message}");
+    assert!(message.starts_with("Everything works."), "{message}");
+    assert!(message.ends_with(". The quota of the bucket bucket refuses uploads."), "{message}");
     assert_eq!(cluster.send(3, Req::new("DELETE", "/bucket/0")).status, 204);
     assert_eq!(list_problems(&mut cluster), [""; 0]);
 
