@@ -29,3 +29,21 @@ tests:
         exp_samples:
           - { labels: '{alertname="MewsDown"}', value: 1 }
           - { labels: '{alertname="MewsDegraded"}', value: 1 }
+
+  - name: each full quota has an alert with its name, or else with its ID
+    interval: 1m
+    input_series:
+      - { series: 'mews_pressing_problems{code="quota-full",severity="warning",id="1d",name="photos"}', values: 1x10 }
+      - { series: 'mews_pressing_problems{code="quota-full",severity="warning",id="GK1"}', values: 1x10 }
+    alert_rule_test:
+      - alertname: MewsProblem
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { code: quota-full, severity: warning, id: 1d, name: photos }
+            exp_annotations:
+              summary: Mews has the problem quota-full (photos)
+              description: "`mews status` shows its cause and the next step."
+          - exp_labels: { code: quota-full, severity: warning, id: GK1 }
+            exp_annotations:
+              summary: Mews has the problem quota-full (GK1)
+              description: "`mews status` shows its cause and the next step."

@@ -9,10 +9,10 @@ groups:
     rules:
       # This rule covers every problem of `mews status`, with the delays of the built-in alerts. Its label `severity` is warning, error or critical.
       - alert: MewsProblem
-        expr: max by (code, severity, id) (mews_pressing_problems) > 0
+        expr: max by (code, severity, id, name) (mews_pressing_problems) > 0
         for: 3m
         annotations:
-          summary: "Mews has the problem {{ $labels.code }}"
+          summary: "Mews has the problem {{ $labels.code }}{{ with or $labels.name $labels.id }} ({{ . }}){{ end }}"
           description: "`mews status` shows its cause and the next step."
 
       - alert: MewsDown

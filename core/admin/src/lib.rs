@@ -43,6 +43,7 @@ mod keyring;
 mod layout;
 mod lifecycle;
 mod lost;
+mod metric_labels;
 mod metrics;
 mod metrics_series;
 mod objects;

@@ -15,11 +15,13 @@ use mews_cluster::{
     task::Cx,
     view::View,
 };
-use mews_domain::backup::BackupReport;
+use mews_domain::{backup::BackupReport, quota::findings::FINDINGS};
 use mews_job::events;
 use mews_store::{Read, Table};
 
-use crate::{backup, bucket_metrics, error::AdminError};
+use crate::{
+    accepted::read_for_status, backup, bucket_metrics, error::AdminError, metric_labels::Labels,
+};
 
 pub(super) const PATH: &str = "/metrics";
 
@@ -37,11 +39,14 @@ pub(super) async fn get_page(cx: &Cx, is_private: bool) -> Result<String, AdminE
         let (queue, state) = events::read_state(cx, name).await?;
         webhooks.push((&name[..], queue.waiting, queue.dropped + state.expired));
     }
+    let quota_findings = read_for_status(cx, &FINDINGS).await;
+    let labels = Labels { shows_names: is_private, quota_findings };
     // A damaged row must not hide the other metrics.
     let buckets = bucket_metrics::format_samples(cx, is_private).await;
     let buckets =
         buckets.inspect_err(|error| log::warn!("cannot read the metrics of buckets: {error}"));
-    Ok(format_page(cx.view(), &status, &rows, &webhooks, &backups) + &buckets.unwrap_or_default())
+    let page = format_page(cx.view(), &status, &rows, &webhooks, &backups, &labels);
+    Ok(page + &buckets.unwrap_or_default())
 }
 
 /// `rows`: the number of rows in each table. `webhooks`: the number of waiting and of dropped
@@ -52,12 +57,13 @@ pub(super) fn format_page(
     rows: &[u64],
     webhooks: &[(&str, u64, u64)],
     backups: &[(String, BackupReport)],
+    labels: &Labels,
 ) -> String {
     let mut page = MetricsPage::default();
     let metrics = &*view.metrics;
     let sizes: Vec<(Table, u64)> = Table::ALL.into_iter().zip(rows.iter().copied()).collect();
     write_node(&mut page, view, status);
-    write_health(&mut page, status, backups);
+    write_health(&mut page, status, backups, labels);
     write_members(&mut page, status);
     write_layout(&mut page, view, status);
     let s3 = [&family::API_S3_REQUESTS, &family::API_S3_ERRORS, &family::API_S3_DURATION];
@@ -104,7 +110,12 @@ fn write_node(page: &mut MetricsPage, view: &View, status: &Status) {
     page.sample(&family::PANICS, &[], metrics.panics.get());
 }
 
-fn write_health(page: &mut MetricsPage, status: &Status, backups: &[(String, BackupReport)]) {
+fn write_health(
+    page: &mut MetricsPage,
+    status: &Status,
+    backups: &[(String, BackupReport)],
+    labels: &Labels,
+) {
     let health = crate::health::compute_health(status);
     let healthy = health.storage_nodes > 0 && health.storage_nodes_up == health.storage_nodes;
     page.flag(&family::CLUSTER_HEALTHY, &[], healthy);
@@ -120,7 +131,7 @@ fn write_health(page: &mut MetricsPage, status: &Status, backups: &[(String, Bac
     page.flag(&family::CLUSTER_WRITABLE, &[], health.is_writable());
     page.sample(&family::NODES_WITH_PROBLEMS, &[], health.nodes_with_problems);
     write_problems(page, status);
-    write_pressing_problems(page, status);
+    write_pressing_problems(page, status, labels);
     for (name, report) in backups {
         let seconds = report.last_success.map_or(0, |at| at.seconds());
         page.sample(&family::BACKUP_LAST_SUCCESS, &[name], seconds);
@@ -152,16 +163,18 @@ fn write_problems(page: &mut MetricsPage, status: &Status) {
     }
 }
 
-fn write_pressing_problems(page: &mut MetricsPage, status: &Status) {
+fn write_pressing_problems(page: &mut MetricsPage, status: &Status, labels: &Labels) {
     let survey = crate::alert::Survey::new(status.clone());
-    let mut counts: BTreeMap<_, u64> =
-        code::ALL.iter().map(|code| ((code.name, code.severity, None), 0)).collect();
-    for problem in survey.list_pressing_problems() {
-        *counts.entry((&problem.code, problem.severity, problem.node)).or_default() += 1;
+    let mut counts: BTreeMap<_, u64> = BTreeMap::new();
+    for code in code::ALL {
+        counts.insert((code.name, code.severity, <[String; 2]>::default()), 0);
     }
-    for ((code, severity, node), count) in counts {
-        let id = node.map_or_default(|node| node.to_string());
-        page.sample(&family::PRESSING_PROBLEMS, &[code, severity.name(), &id], count);
+    for problem in survey.list_pressing_problems() {
+        let subject = labels.identify_problem(status, problem);
+        *counts.entry((&problem.code, problem.severity, subject)).or_default() += 1;
+    }
+    for ((code, severity, [id, name]), count) in counts {
+        page.sample(&family::PRESSING_PROBLEMS, &[code, severity.name(), &id, &name], count);
     }
     let mut away = crate::absence::list_away_nodes(status);
     let storage = status.list_storage_nodes();
@@ -456,8 +469,9 @@ mod tests {
         }
         metrics.storage.with_label("Commit").record_duration(Duration::from_millis(1));
         let backups = [("usb".to_owned(), BackupReport::default())];
-        let text =
-            format_page(view, &status, &[3; Table::ALL.len()], &[("photos", 1, 2)], &backups);
+        let rows = [3; Table::ALL.len()];
+        let labels = Labels::default();
+        let text = format_page(view, &status, &rows, &[("photos", 1, 2)], &backups, &labels);
         let described: Vec<_> = text
             .lines()
             .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next())

@@ -11,6 +11,7 @@ use super::{
     remedies::{list_causes, list_choices},
     *,
 };
+use crate::metric_labels::Labels;
 use crate::{absence, alert::Survey, health::get_health, metrics};
 
 const HOUR: Duration = Duration::from_hours(1);
@@ -150,12 +151,14 @@ fn young_accepted_and_excused_problems_are_not_pressing() {
     status.accepted_problems.insert(problem.name(), "1".to_owned());
     status.quota_problems.push(problem.acceptable("1".to_owned()));
     assert_eq!(list_pressing(&status), [""; 0]);
-    let format_page =
-        |status: &Status| metrics::format_page(single_node().0.view(), status, &[], &[], &[]);
+    let format_page = |status: &Status| {
+        metrics::format_page(single_node().0.view(), status, &[], &[], &[], &Labels::default())
+    };
     assert!(format_page(&status).contains("mews_storage_nodes_away 1\n"));
     status.away_times.clear();
     let id = status.nodes[1].id;
-    let sample =
-        format!("mews_pressing_problems{{code=\"node-down\",severity=\"error\",id=\"{id}\"}} 1");
+    let sample = format!(
+        "mews_pressing_problems{{code=\"node-down\",severity=\"error\",id=\"{id}\",name=\"\"}} 1"
+    );
     assert!(format_page(&status).contains(&sample), "{}", format_page(&status));
 }

@@ -8,6 +8,7 @@ use mews_cluster::{
 use mews_store::block::status::{DiskState, DiskStatus};
 
 use super::*;
+use crate::metric_labels::Labels;
 use crate::{health, kept, metrics, recovery};
 
 const IDS: [NodeId; 3] = [ME, NodeId([8; 32]), NodeId([9; 32])];
@@ -236,7 +237,14 @@ fn all_views_show_the_same_state_of_a_disk() {
         );
         assert_eq!(health.storage_nodes_full == 0, state.is_faulty());
         assert_ne!((advice + &health.message).contains("full"), state.is_faulty());
-        let page = metrics::format_page(single_node().0.view(), &status, &[], &[], &[]);
+        let page = metrics::format_page(
+            single_node().0.view(),
+            &status,
+            &[],
+            &[],
+            &[],
+            &Labels::default(),
+        );
         assert!(page.contains(&format!("path=\"/a\",state=\"{name}\"}} 1\n")), "{page}");
     }
 }
@@ -279,7 +287,7 @@ fn a_problem_of_a_later_release_reaches_status_health_and_metrics() {
     }]);
     assert_eq!(json!(cluster::get_status(&status).problems), expected);
     assert_eq!(health::get_health(&status).nodes_with_problems, 1);
-    let page = metrics::format_page(node.view(), &status, &[], &[], &[]);
+    let page = metrics::format_page(node.view(), &status, &[], &[], &[], &Labels::default());
     assert!(page.contains("mews_problems{code=\"new\",severity=\"error\"} 1\n"), "{page}");
     assert!(page.contains("mews_problems{code=\"no-quorum\",severity=\"critical\"} 0\n"), "{page}");
 }

@@ -120,3 +120,24 @@ fn an_idle_cluster_with_a_nearly_full_quota_asks_no_other_node() {
     assert_eq!(list_problems(&mut cluster), ["nearly-full:bucket"]);
     assert_eq!(calls.get(), 0);
 }
+
+fn scrape(cluster: &mut Cluster, at: usize, is_private: bool) -> String {
+    let page =
+        cluster.run_flow(at, |cx| async move { crate::metrics::get_page(&cx, is_private).await });
+    page.expect("the metrics")
+}
+
+#[test]
+fn the_alert_of_a_full_quota_identifies_its_bucket() {
+    let (mut cluster, update) = build_cluster(&json!({ "maxSize": 10_000 }));
+    let (_, id) = update.split_once('=').unwrap();
+    assert_eq!(put(&mut cluster, 0, 20_000), 403);
+    assert_eq!(list_problems(&mut cluster), ["quota-full:bucket"]);
+    cluster.elapse(Duration::from_hours(1));
+    for (is_private, name) in [(true, "bucket"), (false, "")] {
+        let page = scrape(&mut cluster, 0, is_private);
+        let labels =
+            format!(r#"{{code="quota-full",severity="warning",id="{id}",name="{name}"}} 1"#);
+        assert!(page.contains(&labels), "{page}");
+    }
+}

@@ -79,9 +79,10 @@ families! {
          of the clock, no free inodes.";
     PROBLEMS = "mews_problems" Gauge ["code", "severity"] "Problems of the cluster that this node \
          knows of, as in `mews status`.";
-    PRESSING_PROBLEMS = "mews_pressing_problems" Gauge ["code", "severity", "id"] "Problems that \
-         deserve an alert if they last three more minutes, with the ID of their node. Without \
-         deliberate and accepted ones, planned absences, and symptoms of other problems.";
+    PRESSING_PROBLEMS = "mews_pressing_problems" Gauge ["code", "severity", "id", "name"] "Problems \
+         that deserve an alert if they last three more minutes, with their node, or the bucket or \
+         key of their quota. Without deliberate and accepted ones, planned absences, and symptoms \
+         of other problems.";
     STORAGE_NODES_AWAY = "mews_storage_nodes_away" Gauge [] "Storage nodes that are off on \
          purpose, and within the time that they may be away.";
     BACKUP_LAST_SUCCESS = "mews_backup_last_success_timestamp_seconds" Gauge ["name"] "When a \
