@@ -9,60 +9,71 @@ use mews_base::{
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
-    Read, Table,
-    table::{self, CounterRow, access::BucketRow, key},
+    Table,
+    table::{
+        self, CounterRow,
+        access::{BucketRow, Quotas},
+        key,
+    },
 };
+
+use crate::{metric_labels::Labels, quota_metrics};
 
 /// The labels of all buckets beyond the bound.
 const OTHER_LABELS: [&str; 2] = ["other", ""];
 
-/// The first global alias of each bucket that exists for this node; empty if it has none.
-pub(super) async fn read_names(
-    cx: &Cx,
-    ids: Vec<BucketId>,
-) -> Result<BTreeMap<BucketId, String>, PeerError> {
-    let keys = ids.iter().map(|id| (Table::Bucket, id.0.to_vec())).collect();
-    let values = quorum::read_local(cx, Read::Get(keys)).await?.into_values();
-    let mut names = BTreeMap::new();
-    for (id, value) in ids.into_iter().zip(values) {
-        let row: Option<BucketRow> = table::decode_optional(Table::Bucket, value)?;
-        if let Some(row) = row.filter(|row| !row.deleted) {
-            names.insert(id, row.global_aliases().next().unwrap_or_default().to_owned());
-        }
-    }
-    Ok(names)
+pub(super) struct CountedBucket {
+    /// The first global alias; empty if it has none.
+    pub name: String,
+    pub limits: Quotas,
+    /// The part of the bucket whose metadata this node has.
+    pub usage: CounterRow,
 }
 
-/// The bytes and objects of each bucket, largest first.
-async fn read_sizes(cx: &Cx) -> Result<Vec<(BucketId, [u64; 2])>, PeerError> {
+pub(super) type CountedBuckets = BTreeMap<BucketId, CountedBucket>;
+
+/// Skips damaged bucket rows, which the status reports by themselves.
+async fn read_buckets(cx: &Cx) -> Result<CountedBuckets, PeerError> {
+    let mut buckets = CountedBuckets::new();
+    let mut pager = Pager::local(cx, Table::Bucket, key::ALL).limit(quorum::FULL_COPY_PAGE);
+    while let Some((id, value)) = pager.next_row().await? {
+        if let Some(id) = BucketId::from_slice(&id)
+            && let Ok(row) = table::decode::<BucketRow>(Table::Bucket, &value)
+            && !row.deleted
+        {
+            let name = row.global_aliases().next().unwrap_or_default().to_owned();
+            let usage = CounterRow::default();
+            buckets.insert(id, CountedBucket { name, limits: row.quotas.value, usage });
+        }
+    }
     let mut pager = Pager::local(cx, Table::Counter, key::ALL);
-    let mut sizes = Vec::new();
-    while let Some((row_key, value)) = pager.next_row().await? {
-        if let Some(id) = BucketId::from_slice(&row_key) {
-            let row: CounterRow = table::decode(Table::Counter, &value)?;
-            sizes.push((id, [row.bytes, row.objects]));
+    while let Some((id, value)) = pager.next_row().await? {
+        if let Some(bucket) = BucketId::from_slice(&id).and_then(|id| buckets.get_mut(&id)) {
+            bucket.usage = table::decode(Table::Counter, &value)?;
         }
     }
-    sizes.sort_by_key(|(_, size)| Reverse(*size));
-    Ok(sizes)
+    Ok(buckets)
 }
 
-/// The end of the metrics page. Only readers with a token may learn the names of buckets.
-pub(super) async fn format_samples(cx: &Cx, shows_names: bool) -> Result<String, PeerError> {
-    let sizes = read_sizes(cx).await?;
-    let (largest, others) = sizes.split_at(sizes.len().min(BUCKETS_MAX));
-    let traffic: Vec<_> = cx.view().metrics.buckets.iter().collect();
-    let mut ids: Vec<_> =
-        largest.iter().map(|(id, _)| *id).chain(traffic.iter().filter_map(|(id, _)| *id)).collect();
-    ids.sort();
-    ids.dedup();
-    let names = read_names(cx, ids).await?;
+/// The end of the metrics page.
+pub(super) async fn format_samples(cx: &Cx, labels: &Labels) -> Result<String, PeerError> {
+    let buckets = read_buckets(cx).await?;
     let mut page = MetricsPage::default();
+    write_buckets(&mut page, cx, &buckets, labels);
+    quota_metrics::write_quotas(&mut page, cx, &buckets, labels).await?;
+    Ok(page.finish())
+}
+
+fn write_buckets(page: &mut MetricsPage, cx: &Cx, buckets: &CountedBuckets, labels: &Labels) {
+    let sizes = buckets.iter().map(|(id, it)| (*id, [it.usage.bytes, it.usage.objects]));
+    let mut sizes = Vec::from_iter(sizes);
+    sizes.sort_by_key(|(_, size)| Reverse(*size));
+    let (largest, others) = sizes.split_at(sizes.len().min(BUCKETS_MAX));
     let mut write_sample =
-        |family, id: Option<BucketId>, value: u64| match id.map(|id| (id, names.get(&id))) {
+        |family, id: Option<BucketId>, value: u64| match id.map(|id| (id, buckets.get(&id))) {
             None => page.sample(family, &OTHER_LABELS, value),
-            Some((id, Some(name))) => {
-                page.sample(family, &[&id.to_string(), if shows_names { name } else { "" }], value)
+            Some((id, Some(bucket))) => {
+                page.sample(family, &[&id.to_string(), labels.show_name(&bucket.name)], value);
             }
             Some((_, None)) => {}
         };
@@ -72,11 +83,21 @@ pub(super) async fn format_samples(cx: &Cx, shows_names: bool) -> Result<String,
             write_sample(family, None, others.iter().map(|(_, size)| size[at]).sum());
         }
     }
+    let idle = BucketMetrics::default();
+    let mut traffic = BTreeMap::from_iter(cx.view().metrics.buckets.iter());
+    // Prometheus misses the first increase of a series that does not begin at 0. Beyond the bound,
+    // a bucket without counters may be counted among the others, so 0 would be wrong.
+    if !traffic.contains_key(&None) {
+        for (id, _) in largest {
+            if traffic.len() < BUCKETS_MAX {
+                traffic.entry(Some(*id)).or_insert(&idle);
+            }
+        }
+    }
     let mut write_counters = |family, select: fn(&BucketMetrics) -> &Counter| {
         traffic.iter().for_each(|(id, counters)| write_sample(family, *id, select(counters).get()));
     };
     write_counters(&family::BUCKET_REQUESTS, |bucket| &bucket.requests);
     write_counters(&family::BUCKET_RECEIVED, |bucket| &bucket.received);
     write_counters(&family::BUCKET_SENT, |bucket| &bucket.sent);
-    Ok(page.finish())
 }

@@ -51,6 +51,7 @@ mod per_node;
 mod permission;
 mod query;
 mod quota;
+mod quota_metrics;
 pub mod record;
 mod record_pages;
 mod recovery;

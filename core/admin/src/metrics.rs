@@ -42,7 +42,7 @@ pub(super) async fn get_page(cx: &Cx, is_private: bool) -> Result<String, AdminE
     let quota_findings = read_for_status(cx, &FINDINGS).await;
     let labels = Labels { shows_names: is_private, quota_findings };
     // A damaged row must not hide the other metrics.
-    let buckets = bucket_metrics::format_samples(cx, is_private).await;
+    let buckets = bucket_metrics::format_samples(cx, &labels).await;
     let buckets =
         buckets.inspect_err(|error| log::warn!("cannot read the metrics of buckets: {error}"));
     let page = format_page(cx.view(), &status, &rows, &webhooks, &backups, &labels);
@@ -476,9 +476,10 @@ mod tests {
             .lines()
             .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next())
             .collect();
-        // A single node has no lines. Buckets have a test of their own.
+        // A single node has no lines. Buckets and quotas have tests of their own.
         let all = family::ALL.iter().map(|family| family.name);
         let all = all.filter(|name| !name.starts_with("mews_bucket_"));
+        let all = all.filter(|name| !name.starts_with("mews_quota_"));
         let all: Vec<_> = all.filter(|name| !name.starts_with("mews_line_")).collect();
         assert_eq!(described, all);
         for line in [

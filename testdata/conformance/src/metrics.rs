@@ -120,8 +120,8 @@ fn wait_for_metrics(daemon: &Daemon) -> String {
     }
 }
 
-/// The documented metrics that the page lacks, except those of a backup, a certificate, a webhook
-/// or a second zone.
+/// The documented metrics that the page lacks, except those of a backup, a certificate, a quota, a
+/// webhook or a second zone.
 fn list_absent_families(page: &str) -> Vec<&'static str> {
     let exported = parse_samples(page).filter_map(|(series, _)| find_family(series));
     let mut present: BTreeSet<_> = exported.map(|family| family.name).collect();
@@ -130,6 +130,8 @@ fn list_absent_families(page: &str) -> Vec<&'static str> {
         family::CERTIFICATE_EXPIRY.name,
         family::LINE_ROUND_TRIP.name,
         family::LINE_RATE.name,
+        family::QUOTA_LIMIT.name,
+        family::QUOTA_USED.name,
     ]);
     let expected = family::ALL.iter().filter(|family| !family.labels.contains(&"webhook"));
     expected.map(|family| family.name).filter(|name| !present.contains(name)).collect()

@@ -250,7 +250,8 @@ fn bucket_metrics_are_bounded_and_hide_names_from_strangers() {
             Seed::new([0; 32]),
             view,
             |cx| async move {
-                slot.set(crate::bucket_metrics::format_samples(&cx, shows_names).await.unwrap())
+                let labels = crate::metric_labels::Labels { shows_names, ..Default::default() };
+                slot.set(crate::bucket_metrics::format_samples(&cx, &labels).await.unwrap())
                     .unwrap();
             },
         ));

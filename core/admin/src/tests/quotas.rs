@@ -141,3 +141,32 @@ fn the_alert_of_a_full_quota_identifies_its_bucket() {
         assert!(page.contains(&labels), "{page}");
     }
 }
+
+/// The sum over all nodes of the samples that begin like this.
+fn sum_samples(cluster: &mut Cluster, series: &str) -> u64 {
+    let pages: String = (0..NODES).map(|at| scrape(cluster, at, false)).collect();
+    let samples = pages.lines().filter(|line| line.starts_with(series));
+    samples.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
+}
+
+#[test]
+fn the_usages_of_a_quota_at_all_nodes_add_up_to_its_copies() {
+    let (mut cluster, _) = build_cluster(&json!({ "maxSize": 10_000 }));
+    let quotas = json!({ "quotas": { "maxObjects": 50 } });
+    cluster.admin(0, &format!("UpdateKey?id={KEY_ID}"), &quotas).ok();
+    (0..7).for_each(|key| assert_eq!(put(&mut cluster, key, 100), 200));
+    assert_eq!(sum_samples(&mut cluster, r#"mews_quota_used{kind="bucket""#), 3 * 700);
+    assert_eq!(sum_samples(&mut cluster, r#"mews_quota_used{kind="key""#), 3 * 7);
+    let page = scrape(&mut cluster, 4, true);
+    assert!(page.contains(r#"name="bucket",resource="bytes"} 10000"#), "{page}");
+    assert!(page.contains(r#"resource="objects"} 50"#), "{page}");
+    assert!(!scrape(&mut cluster, 4, false).contains(r#"name="bucket",resource"#));
+}
+
+#[test]
+fn the_traffic_of_an_unused_bucket_is_exported_as_zero() {
+    let (mut cluster, update) = build_cluster(&json!({}));
+    let (_, id) = update.split_once('=').unwrap();
+    let sample = format!("mews_bucket_sent_bytes_total{{id=\"{id}\",name=\"\"}} 0\n");
+    assert!(scrape(&mut cluster, 4, false).contains(&sample));
+}

@@ -244,6 +244,10 @@ families! {
     BUCKET_RECEIVED = "mews_bucket_received_bytes_total" Counter ["id", "name"] "Bytes received in \
          request bodies for a bucket.";
     BUCKET_SENT = "mews_bucket_sent_bytes_total" Counter ["id", "name"] "Bytes sent in response bodies for a bucket.";
+    QUOTA_LIMIT = "mews_quota_limit" Gauge ["kind", "id", "name", "resource"] "Quota of a `bucket` \
+         or `key`, in `bytes` or `objects`. Covers the 256 fullest.";
+    QUOTA_USED = "mews_quota_used" Gauge ["kind", "id", "name", "resource"] "Usage of that quota, as \
+         far as this node has the metadata. Bytes include old versions and incomplete uploads.";
 }
 
 /// All metrics as a table in Markdown, as printed by `mews metrics list`.
