@@ -1,5 +1,6 @@
 //! The IDs and names by which metrics identify nodes, buckets and access keys.
 
+use mews_base::id::NodeId;
 use mews_cluster::{
     node::{status::Status, turnover::QuotaHolder},
     problem::Problem,
@@ -19,12 +20,16 @@ impl Labels {
         if self.shows_names { name } else { "" }
     }
 
+    pub(super) fn identify_node(&self, status: &Status, id: NodeId) -> [String; 2] {
+        let name = status.find_node(id).and_then(|node| node.hostname.as_deref());
+        [id.to_string(), self.show_name(name.unwrap_or_default()).to_owned()]
+    }
+
     /// The ID and the name of the problem's node, or of the bucket or key whose quota it concerns.
     /// Both are empty for other problems, whose subjects have no bound.
     pub(super) fn identify_problem(&self, status: &Status, problem: &Problem) -> [String; 2] {
         if let Some(id) = problem.node {
-            let name = status.find_node(id).and_then(|node| node.hostname.as_deref());
-            return [id.to_string(), self.show_name(name.unwrap_or_default()).to_owned()];
+            return self.identify_node(status, id);
         }
         let found = self.quota_findings.iter().find_map(|(holder, finding)| {
             let holder = parse_holder(holder)?;

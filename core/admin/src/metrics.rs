@@ -62,9 +62,9 @@ pub(super) fn format_page(
     let mut page = MetricsPage::default();
     let metrics = &*view.metrics;
     let sizes: Vec<(Table, u64)> = Table::ALL.into_iter().zip(rows.iter().copied()).collect();
-    write_node(&mut page, view, status);
+    write_node(&mut page, view, status, labels);
     write_health(&mut page, status, backups, labels);
-    write_members(&mut page, status);
+    write_members(&mut page, status, labels);
     write_layout(&mut page, view, status);
     let s3 = [&family::API_S3_REQUESTS, &family::API_S3_ERRORS, &family::API_S3_DURATION];
     write_api(&mut page, &metrics.s3, s3);
@@ -90,11 +90,13 @@ pub(super) fn format_page(
     page.finish()
 }
 
-fn write_node(page: &mut MetricsPage, view: &View, status: &Status) {
+fn write_node(page: &mut MetricsPage, view: &View, status: &Status, labels: &Labels) {
     let metrics = &view.metrics;
     let version = env!("CARGO_PKG_VERSION");
     page.sample(&family::BUILD_INFO, &[version], 1);
     page.sample(&family::MEWS_BUILD_INFO, &[version], 1);
+    let [id, name] = labels.identify_node(status, status.node);
+    page.sample(&family::NODE_INFO, &[&id, &name], 1);
     page.sample(&family::UPTIME, &[], status.now.mono.since(Default::default()).as_secs_f64());
     page.sample(&family::REPLICATION_FACTOR, &[], status.parameters.replication);
     let volumes = [("data", &metrics.data_space), ("metadata", &metrics.metadata_space)];
@@ -194,7 +196,7 @@ fn node_labels(lineage: &Lineage, node: &NodeStatus) -> [String; 4] {
     ]
 }
 
-fn write_members(page: &mut MetricsPage, status: &Status) {
+fn write_members(page: &mut MetricsPage, status: &Status, labels: &Labels) {
     let members = status.lineage.members();
     let members = || status.nodes.iter().filter(|node| members.contains(&node.id));
     let sample = |page: &mut MetricsPage, family, node: &NodeStatus, value: f64| {
@@ -216,14 +218,16 @@ fn write_members(page: &mut MetricsPage, status: &Status) {
     for node in &status.nodes {
         let rtt = node.rtt.or(me(node).then_some(std::time::Duration::ZERO));
         if let Some(rtt) = rtt {
-            page.sample(&family::PEER_ROUND_TRIP, &[&node.id.to_string()], rtt.as_secs_f64());
+            let [id, name] = labels.identify_node(status, node.id);
+            page.sample(&family::PEER_ROUND_TRIP, &[&id, &name], rtt.as_secs_f64());
         }
     }
     for node in &status.nodes {
         if let Some(millis) = node.clock_skew.or(me(node).then_some(0)) {
             let ahead = std::time::Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
             let seconds = if millis < 0 { -ahead } else { ahead };
-            page.sample(&family::PEER_CLOCK_SKEW, &[&node.id.to_string()], seconds);
+            let [id, name] = labels.identify_node(status, node.id);
+            page.sample(&family::PEER_CLOCK_SKEW, &[&id, &name], seconds);
         }
     }
     let Some(layout) = status.lineage.current() else { return };
@@ -470,6 +474,10 @@ mod tests {
         metrics.storage.with_label("Commit").record_duration(Duration::from_millis(1));
         let backups = [("usb".to_owned(), BackupReport::default())];
         let rows = [3; Table::ALL.len()];
+        status.nodes[0].hostname = Some("attic".to_owned());
+        let named = Labels { shows_names: true, ..Labels::default() };
+        let text = format_page(view, &status, &rows, &[], &[], &named);
+        assert!(text.contains("0707\",name=\"attic\"} 1\n"), "{text}");
         let labels = Labels::default();
         let text = format_page(view, &status, &rows, &[("photos", 1, 2)], &backups, &labels);
         let described: Vec<_> = text
@@ -482,6 +490,7 @@ mod tests {
         let all = all.filter(|name| !name.starts_with("mews_quota_"));
         let all: Vec<_> = all.filter(|name| !name.starts_with("mews_line_")).collect();
         assert_eq!(described, all);
+        assert!(!text.contains("attic"), "{text}");
         for line in [
             "api_s3_error_counter{api_endpoint=\"Example\",status_code=\"503\"} 1",
             "api_admin_request_duration_bucket{api_endpoint=\"Example\",le=\"0.005\"} 1",

@@ -51,6 +51,7 @@ macro_rules! families {
 families! {
     BUILD_INFO = "garage_build_info" Gauge ["version"] "Version of the program. Always 1.";
     MEWS_BUILD_INFO = "mews_build_info" Gauge ["version"] "Version of the program. Always 1.";
+    NODE_INFO = "mews_node_info" Gauge ["id", "name"] "ID and name of this node. Always 1.";
     UPTIME = "mews_uptime_seconds" Gauge [] "Uptime of the process.";
     REPLICATION_FACTOR = "garage_replication_factor" Gauge [] "Replication factor of the current layout.";
     LOCAL_DISK_AVAIL = "garage_local_disk_avail" Gauge ["volume"] "Free bytes on the file systems \
@@ -107,10 +108,10 @@ families! {
     CLUSTER_NODE_CONNECTED = "cluster_layout_node_connected" Gauge ["id", "role_zone", "role_capacity", "role_gateway"] "1 if this node of the layout is connected.";
     CLUSTER_NODE_DISCONNECTED_TIME = "cluster_layout_node_disconnected_time" Gauge ["id", "role_zone", "role_capacity", "role_gateway"] "Seconds \
          since this node of the layout was last connected. Absent if it never was.";
-    PEER_ROUND_TRIP = "mews_peer_round_trip_seconds" Gauge ["id"] "Smoothed round-trip time to a \
-         connected node. 0 for the node itself.";
-    PEER_CLOCK_SKEW = "mews_peer_clock_skew_seconds" Gauge ["id"] "Clock offset of a connected \
-         node. Positive if its clock is ahead of this node.";
+    PEER_ROUND_TRIP = "mews_peer_round_trip_seconds" Gauge ["id", "name"] "Smoothed round-trip time \
+         to a connected node. 0 for the node itself.";
+    PEER_CLOCK_SKEW = "mews_peer_clock_skew_seconds" Gauge ["id", "name"] "Clock offset of a \
+         connected node. Positive if its clock is ahead of this node.";
     MISSING_BLOCKS = "mews_missing_blocks" Gauge ["id"] "Blocks that a storage node may lack: \
          queued for fetching, or unavailable on all nodes.";
     LAG_BYTES = "mews_lag_bytes" Gauge ["id"] "Estimate of the bytes that a storage node lacks, \
