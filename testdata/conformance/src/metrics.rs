@@ -262,6 +262,10 @@ fn dashboard_and_alerts_use_only_exported_metrics(binary: &Path) {
         parse_samples(page).map(|(series, _)| series.split('{').next().unwrap_or(series)).collect();
     // It needs a second zone; `cluster::homes` has one.
     exported.insert(family::LINE_ROUND_TRIP.name);
+    // These need a backup or a quota, as the tests of the Admin API have them.
+    exported.extend(
+        [&family::BACKUP_LAST_SUCCESS, &family::QUOTA_LIMIT, &family::QUOTA_USED].map(|it| it.name),
+    );
     let dashboard = run_metrics_command("dashboard");
     let dashboard: Value = serde_json::from_str(&dashboard).expect("a dashboard is JSON");
     let expressions = list_queries(&dashboard);
