@@ -1,4 +1,4 @@
-"""Follows the recipes of websites.md, for manual.py. website_browser.mjs runs the page for uploads.
+"""Follows the recipes of websites.md and hosting.md, for manual.py. website_browser.mjs runs the page for uploads.
 
 The node has a certificate of its own in place of Let's Encrypt. Its address stands for s3.example.org, because only curl can do without DNS.
 """
@@ -22,7 +22,7 @@ def publish_node(home, page):
         address = f"{home.ip}:{listener.getsockname()[1]}"
     certificate, key = home.folder / "certificate.pem", home.folder / "key.pem"
     home.run(f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=home -out {certificate} -keyout {key} "
-             f"-addext subjectAltName=IP:{home.ip},DNS:example.org,DNS:www.example.org")
+             f"-addext subjectAltName=IP:{home.ip},DNS:example.org,DNS:www.example.org,DNS:friend.example.org")
     options, _acme = page.take("tls_bind_addr", "toml").split("[tls.acme]")
     options = options.replace("127.0.0.1:3900", home.addresses["3900"]).replace("[::]:80", home.addresses["3902"]).replace("[::]:443", address)
     home.start("mewsd quickstart")
@@ -83,11 +83,29 @@ def follow_friend(home, page, address):
     home.run_refused("rclone --retries 1 copy large friend:friend", "QuotaExceeded")
 
 
+def follow_member(home, page):
+    """Continues with the key of `follow_friend`."""
+    home.run(page.take("bucket create friend.example.org"))
+    home.run("rclone copy Pictures friend:friend.example.org")
+    visit = "curl https://friend.example.org/cat.jpg"
+    home.run(visit, expect="a cat")
+    restore = home.run(page.take("--expires-in 0s")).split("To restore the website: ")[1].splitlines()[0]
+    home.run_refused(visit, "404")
+    home.run_refused("rclone --retries 1 ls friend:friend", "AccessDenied")
+    home.run(f"{restore}\n{page.take('--never-expires')}\n{visit}", expect="a cat")
+    home.run("rclone ls friend:friend", expect="cat.jpg")
+    home.run("\n".join(f"{command} --yes" for command in page.take("key delete").splitlines()))
+    assert "friend" not in home.run("mews bucket list; mews key list")
+
+
 def follow_websites(folder, programs):
     page = Page("websites.md")
+    hosting = Page("hosting.md")
     with Network(folder, programs, ["home"]) as (home,):
         address = publish_node(home, page)
         follow_website(home, page)
-        follow_friend(home, page, address)
+        follow_friend(home, hosting, address)
+        follow_member(home, hosting)
         follow_uploads(home, page, address)
     page.assert_all_taken()
+    hosting.assert_all_taken()

@@ -1,6 +1,7 @@
 //! Metrics, as read by Prometheus, and the log.
 
 mod refused;
+mod report;
 
 use std::{
     assert_matches,
