@@ -1,7 +1,9 @@
 //! `mews import`: from one daemon into another, interrupted and resumed.
 
 mod differences;
+mod mock;
 mod odd_source;
+mod requests;
 
 use std::{
     path::Path,

@@ -70,6 +70,7 @@ pub fn read_source(args: Minio, options: &TransferOptions) -> Result<Inventory, 
                 }
             }
             users.add_to_inventory(&mut inventory, &key.id, &names);
+            enable_metadata_listings(&mut inventory, &key.id);
         }
         Err(error) => {
             let advice = match error {
@@ -91,6 +92,19 @@ pub fn read_source(args: Minio, options: &TransferOptions) -> Result<Inventory, 
         }
     }
     Ok(inventory)
+}
+
+/// Compares listings in each bucket in which the import's `key` may do everything. For any other
+/// key, MinIO may leave tags out of a listing without saying so.
+fn enable_metadata_listings(inventory: &mut Inventory, key: &str) {
+    // The IAM export has all users except root.
+    let is_root = inventory.keys.iter().all(|each| each.id != key);
+    for bucket in &mut inventory.buckets {
+        if is_root || bucket.find_grant(key).is_some() {
+            bucket.features.lists_metadata = true;
+            bucket.features.hides_locks = false;
+        }
+    }
 }
 
 /// Fetches MinIO's description of the server, which has its environment variables. Returns null,
@@ -439,5 +453,19 @@ mod tests {
         let policy = bucket.find_setting(POLICY).expect("a policy");
         assert!(policy.contains(r#""Condition":{"Null":{"aws:username":"true"}}"#), "{policy}");
         assert!(!policy.contains("bob"), "{policy}");
+    }
+
+    #[test]
+    fn listings_replace_requests_only_for_a_key_that_may_read_all_tags() {
+        for (key, lists_metadata) in [("root", true), ("full", true), ("limited", false)] {
+            let keys =
+                ["full", "limited"].map(|id| InventoryKey { id: id.into(), ..Default::default() });
+            let bucket =
+                InventoryBucket { grants: vec![Grant::full("full")], ..bucket_named("app") };
+            let mut inventory =
+                Inventory { keys: keys.into(), buckets: vec![bucket], ..Default::default() };
+            enable_metadata_listings(&mut inventory, key);
+            assert_eq!(inventory.buckets[0].features.lists_metadata, lists_metadata, "{key}");
+        }
     }
 }

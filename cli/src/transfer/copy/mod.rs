@@ -3,12 +3,13 @@
 //! | layer, from the top | modules |
 //! |---|---|
 //! | all keys of a bucket | `walk` |
-//! | one key | `sync` and `only_missing` for a transfer, `refill` for lost data; all are steps of a `worker` |
+//! | one key | `sync`, `describe` and `only_missing` for a transfer, `refill` for lost data; all are steps of a `worker` |
 //! | one version | `object`, `parts`, `content`; all use the connections of a `copier` |
 //! | shared state | `pair`, `tally`, `progress` |
 
 mod content;
 mod copier;
+mod describe;
 mod object;
 mod only_missing;
 pub mod pair;

@@ -36,12 +36,14 @@ use crate::{
 const PLACEHOLDER_RETENTION_MS: u64 = 3_600_000;
 
 /// Makes a version the current one of its key in the cluster. `replaces` is the ETag of the object
-/// that the cluster has there now. Returns the ETag of the copy, or `None` for a delete marker.
+/// that the cluster has there now. `opened` is the head of a GET of the whole version, if the
+/// source has begun to send it. Returns the ETag of the copy, or `None` for a delete marker.
 pub async fn copy_version(
     copier: &mut Copier<'_>,
     key: &str,
     version: &VersionInfo,
     replaces: Option<&str>,
+    opened: Option<HttpResponse>,
 ) -> Result<Option<String>, CopyError> {
     // The bucket's default retention would lock the copy of an unlocked version, perhaps
     // irrevocably. So that copy gets a short retention of its own, which is removed right after the
@@ -60,7 +62,7 @@ pub async fn copy_version(
         copy_marker(copier, task).await?;
         None
     } else {
-        let copy = copy_content(copier, task).await?;
+        let copy = copy_content(copier, task, opened).await?;
         if needs_placeholder {
             let removal = AttributeUpdate::set_retention(None);
             copier.update_attribute(key, copy.id.as_deref(), &removal).await?;
@@ -115,6 +117,7 @@ async fn copy_marker(copier: &mut Copier<'_>, task: CopyTask<'_>) -> Result<(), 
 async fn copy_content(
     copier: &mut Copier<'_>,
     task: CopyTask<'_>,
+    mut opened: Option<HttpResponse>,
 ) -> Result<StoredCopy, CopyError> {
     let listed = &task.version.listed;
     copier.counted_bytes = 0;
@@ -126,13 +129,18 @@ async fn copy_content(
         // No retry is needed here, because each part is retried by itself.
         return parts::copy_in_parts(copier, task).await.inspect_err(|_| copier.rewind_progress(0));
     }
-    let attempt =
-        async || copy_whole(copier, task).await.inspect_err(|_| copier.rewind_progress(0));
+    let attempt = async || {
+        copy_whole(copier, task, opened.take()).await.inspect_err(|_| copier.rewind_progress(0))
+    };
     retry_transient(attempt).await
 }
 
 /// One attempt to copy a version with a single PUT.
-async fn copy_whole(copier: &mut Copier<'_>, task: CopyTask<'_>) -> Result<StoredCopy, CopyError> {
+async fn copy_whole(
+    copier: &mut Copier<'_>,
+    task: CopyTask<'_>,
+    opened: Option<HttpResponse>,
+) -> Result<StoredCopy, CopyError> {
     let CopyTask { key, version, .. } = task;
     let listed = &version.listed;
     let mut put = S3Request::object("PUT", key).raw_headers(task.headers);
@@ -141,7 +149,10 @@ async fn copy_whole(copier: &mut Copier<'_>, task: CopyTask<'_>) -> Result<Store
         let sha256 = hash_content(&mut copier.source, key, version).await?;
         put = put.header(Algorithm::Sha256.header_name(), STANDARD.encode(sha256));
     }
-    let source_head = copier.source.open_piece(key, version, Piece::Whole).await?;
+    let source_head = match opened {
+        Some(head) => head,
+        None => copier.source.open_piece(key, version, Piece::Whole).await?,
+    };
     let len = check_read(&source_head)?;
     if len != listed.size || source_head.etag() != listed.etag {
         return Err(CopyError::SourceChanged);

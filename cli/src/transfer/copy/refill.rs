@@ -143,7 +143,7 @@ async fn rewrite_version(
     };
     let version =
         VersionInfo { attributes: present.attributes, encryption: present.encryption, ..content };
-    copy_version(&mut worker.copier, key, &version, Some(&lost.etag)).await?;
+    copy_version(&mut worker.copier, key, &version, Some(&lost.etag), None).await?;
     if writes_null_version && is_null_version(lost) {
         // The write itself has replaced the lost version.
         return Ok(Healing::Healed);

@@ -9,10 +9,9 @@
 
 use std::collections::BTreeMap;
 
-use mews_admin_api::api::ObjectRecord;
-
 use super::{
     content::{check_backup_file, compare_plain_file, has_equal_content},
+    describe::{complete_description, describe_source, describe_target, is_equal_in_listings},
     object::copy_version,
     only_missing,
     pair::SyncMode,
@@ -21,18 +20,14 @@ use super::{
 use crate::transfer::{
     model::{
         attributes::Attributes,
-        version::{KeyVersions, ListedVersion, ObjectFeatures, VersionInfo},
+        version::{KeyVersions, ListedVersion, VersionInfo},
     },
     plan::{
         attributes::{AttributePlan, plan_updates, widens_acl},
         versions::{Conflict, VersionMatch, find_conflict, match_versions},
     },
-    read::{error::CopyError, file::describe_record, inspect::Inspection},
+    read::error::CopyError,
 };
-
-/// A copy must be this much younger than its original to count as later. The clocks of two stores
-/// differ, and some stores round times to seconds.
-const MODIFIED_TOLERANCE_MS: u64 = 2000;
 
 /// How often the work on a key begins anew because the source has changed it meanwhile.
 const SOURCE_CHANGES_MAX: u32 = 5;
@@ -47,7 +42,7 @@ pub async fn sync_key(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Resul
     // A store may list its keys out of order. If it has this key after all, its listing will bring
     // the key later, and the key is handled then.
     let seems_deleted = listed.source.is_empty() && pair.source.as_store().is_some();
-    if seems_deleted && !look_up_source(worker, &listed.key).await?.is_empty() {
+    if seems_deleted && !worker.look_up_source(&listed.key).await?.is_empty() {
         return Ok(());
     }
     let mut listed = listed.clone();
@@ -61,29 +56,10 @@ pub async fn sync_key(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Resul
             Err(CopyError::SourceChanged) => {}
             result => return result,
         }
-        listed.source = look_up_source(worker, &listed.key).await?;
+        listed.source = worker.look_up_source(&listed.key).await?;
         listed.target = look_up_target(worker, &listed.key).await?;
     }
     Err(CopyError::SourceChanged)
-}
-
-/// Whether the listings alone prove that a key is up to date, which saves a request. Such a
-/// proof needs a source without tags, locks and ACLs. Only in such a source, each change of an
-/// object gives it a new ETag or time.
-fn is_equal_in_listings(worker: &KeyWorker<'_>, listed: &KeyVersions) -> bool {
-    let ([source], [target]) = (&listed.source[..], &listed.target[..]) else { return false };
-    worker.mode != SyncMode::Verify
-        && !worker.pair.source_features.has_attributes
-        && (source.size, &source.etag) == (target.size, &target.etag)
-        && source.modified.0.saturating_add(MODIFIED_TOLERANCE_MS) < target.modified.0
-}
-
-/// The versions that the source has for a key right now.
-async fn look_up_source(
-    worker: &mut KeyWorker<'_>,
-    key: &str,
-) -> Result<Vec<ListedVersion>, String> {
-    worker.copier.source.look_up_key(key, worker.pair.lists_versions).await
 }
 
 /// The versions that the cluster has for a key right now. A restore of only the missing keys also
@@ -106,14 +82,16 @@ async fn look_up_target(
 /// One attempt at the three steps of this module.
 async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Result<(), CopyError> {
     let key = &listed.key;
-    let Some(mut source) = inspect_source(worker, listed).await? else { return Ok(()) };
-    let mut target = inspect_target(worker, key, &mut source, &listed.target).await?;
+    let mut target = describe_target(worker.pair, &listed.target)?;
+    let Some(mut source) = describe_source(worker, listed, &target).await? else { return Ok(()) };
+    compare_current_file(worker, key, &mut source, &target).await?;
     // The listing may be hours old, and a change of attributes has no condition. Without a second
     // look, an object that a client has written since could get the public ACL of its predecessor.
     if worker.mode == SyncMode::Copy && may_change_versions(&source, &target) {
         let present = look_up_target(worker, key).await?;
         if present != listed.target {
-            target = inspect_target(worker, key, &mut source, &present).await?;
+            target = describe_target(worker.pair, &present)?;
+            compare_current_file(worker, key, &mut source, &target).await?;
         }
     }
 
@@ -143,6 +121,19 @@ async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Result<()
         append_versions(worker, key, missing, &target).await?;
     }
     Ok(())
+}
+
+/// If `source` is the file of an ordinary folder, finds out whether the current version of the
+/// `target` has its content.
+async fn compare_current_file(
+    worker: &mut KeyWorker<'_>,
+    key: &str,
+    source: &mut [VersionInfo],
+    target: &[VersionInfo],
+) -> Result<(), CopyError> {
+    let (Some(file), Some(current)) = (source.last_mut(), target.last()) else { return Ok(()) };
+    file.equal_etag = None;
+    compare_plain_file(&mut worker.copier, key, file, &current.listed).await
 }
 
 /// Whether the cluster has versions of a key, and these lack a version or an attribute.
@@ -225,9 +216,17 @@ async fn append_versions(
     }
     let count = missing.len();
     for (number, mut version) in (1..).zip(missing) {
+        let mut opened = None;
+        if worker.mode == SyncMode::Copy && version.is_provisional {
+            let Some(complete) = complete_description(worker, key, &version).await? else {
+                continue;
+            };
+            (version, opened) = complete;
+        }
         remove_forbidden_acl(worker, key, &mut version, target);
         if worker.mode == SyncMode::Copy {
-            match copy_version(&mut worker.copier, key, &version, current_etag.as_deref()).await {
+            let replaces = current_etag.as_deref();
+            match copy_version(&mut worker.copier, key, &version, replaces, opened).await {
                 Ok(etag) => current_etag = etag,
                 // A damaged older version must not keep the later ones from being restored.
                 Err(error @ CopyError::BadFile(_)) if number < count => {
@@ -318,101 +317,6 @@ fn count_extra_versions(
             worker.record_finding(|tally| tally.added.add(key));
         }
     }
-}
-
-/// Reads the source's versions of a key, and leaves out those that cannot be copied. Returns `None`
-/// if the current version cannot be copied, because an older one must not take its place.
-async fn inspect_source(
-    worker: &mut KeyWorker<'_>,
-    listed: &KeyVersions,
-) -> Result<Option<Vec<VersionInfo>>, CopyError> {
-    let pair = worker.pair;
-    let key = &listed.key;
-    let mut versions = Vec::new();
-    for (number, version) in (1..).zip(&listed.source) {
-        let inspected = worker.copier.source.inspect_version(key, version, pair.source_features);
-        let obstacle = match inspected.await? {
-            Inspection::Found(info) => match find_obstacle(&info, pair.can_encrypt) {
-                Some(obstacle) => {
-                    let lacks_key = info.encryption.is_some() && !pair.can_encrypt;
-                    worker.tally.borrow_mut().lacks_encryption_key |= lacks_key;
-                    obstacle
-                }
-                None => {
-                    versions
-                        .push(remove_unsupported_lock(*info, pair.target_features.has_object_lock));
-                    continue;
-                }
-            },
-            Inspection::Missing => {
-                let is_still_listed =
-                    look_up_source(worker, key).await?.iter().any(|it| it.id == version.id);
-                if !is_still_listed {
-                    return Err(CopyError::SourceChanged);
-                }
-                "listed, but not found".to_owned()
-            }
-            Inspection::Unreadable(reason) => reason,
-        };
-        worker.record_difference(format!("not copied: {obstacle}"), key);
-        if number == listed.source.len() {
-            return Ok(None);
-        }
-    }
-    Ok(Some(versions))
-}
-
-/// Why the cluster cannot store a version. `can_encrypt` tells whether the cluster has an
-/// encryption key for SSE-S3.
-fn find_obstacle(version: &VersionInfo, can_encrypt: bool) -> Option<String> {
-    if version.encryption.is_some() && !can_encrypt {
-        Some("encrypted, but the cluster has no encryption_key".to_owned())
-    } else if version.is_from_backup() {
-        // The version comes from a Mews store, so its metadata is within the limits of Mews.
-        None
-    } else {
-        version.find_obstacle()
-    }
-}
-
-/// Removes the lock of a version that goes into a bucket without object lock, and notes that loss.
-fn remove_unsupported_lock(mut version: VersionInfo, has_object_lock: bool) -> VersionInfo {
-    let attributes = &mut version.attributes;
-    let is_locked = attributes.retention.is_some() || attributes.has_legal_hold;
-    if is_locked && !has_object_lock {
-        attributes.retention = None;
-        attributes.has_legal_hold = false;
-        version.losses.push("without a lock, because object lock is not enabled".to_owned());
-    }
-    version
-}
-
-/// Describes the `listed` versions of the cluster. If `source` is the file of an ordinary folder,
-/// it also finds out whether the current version has the content of that file.
-async fn inspect_target(
-    worker: &mut KeyWorker<'_>,
-    key: &str,
-    source: &mut [VersionInfo],
-    listed: &[ListedVersion],
-) -> Result<Vec<VersionInfo>, CopyError> {
-    let has_acls = worker.pair.source_features.has_acls;
-    let features = ObjectFeatures { has_acls, ..Default::default() };
-    let describe = |version: &ListedVersion| match version.record.as_deref() {
-        // Nobody can read this version without the client's key, so only its listing counts.
-        Some(record) if record.encryption.as_deref() == Some(ObjectRecord::SSE_C) => {
-            Ok(VersionInfo { listed: version.clone(), ..Default::default() })
-        }
-        Some(record) => describe_record(record, version, features),
-        None => Err("its record in the cluster is damaged. See `mews status`, or delete the \
-                     object and repeat the command"
-            .to_owned()),
-    };
-    let target: Result<Vec<_>, _> = listed.iter().map(describe).collect();
-    if let (Some(file), Some(current)) = (source.last_mut(), listed.last()) {
-        file.equal_etag = None;
-        compare_plain_file(&mut worker.copier, key, file, current).await?;
-    }
-    target.map_err(CopyError::Permanent)
 }
 
 /// The attributes that a restore gives to `copy`, which the cluster has already. The tally gets the

@@ -37,9 +37,8 @@ use crate::{
 /// differences do not fit is compared again.
 pub const CACHED_VERSIONS_MAX: usize = 100_000;
 
-/// For [`CACHED_VERSIONS_MAX`], a version from a backup, an ordinary folder or the cluster counts
-/// this many times. It carries all its metadata, so it takes more memory than a version from the
-/// listing of another store.
+/// For [`CACHED_VERSIONS_MAX`], a version that carries all its metadata counts this many times.
+/// Only the versions in an ordinary listing of S3 do not.
 const RECORD_WEIGHT: usize = 10;
 
 /// How a walk has ended.
@@ -151,8 +150,12 @@ impl BucketWalk<'_> {
     ) -> Result<(), ListingError> {
         let BucketPair { pattern_names, source, records, lists_versions, .. } = self.pair;
         let mut keys = keys.map(Vec::into_iter);
-        let mut comparison = Comparison::new(source, records.as_ref(), *lists_versions)
-            .map_err(ListingError::Source)?;
+        // `--verify` must not depend on the listings with which the import has compared.
+        let lists_metadata =
+            self.pair.source_features.lists_metadata && self.mode != SyncMode::Verify;
+        let mut comparison =
+            Comparison::new(source, records.as_ref(), *lists_versions, lists_metadata)
+                .map_err(ListingError::Source)?;
         loop {
             let next = match &mut keys {
                 Some(keys) => keys.next(),
@@ -223,7 +226,9 @@ impl BucketWalk<'_> {
     /// Remembers a differing key for the second walk. If memory runs out, the whole list is
     /// dropped.
     fn remember_key(&self, listed: KeyVersions, state: &WalkState) {
-        let weight = if self.pair.source.as_store().is_some() { 1 } else { RECORD_WEIGHT };
+        let is_bare =
+            self.pair.source.as_store().is_some() && !self.pair.source_features.lists_metadata;
+        let weight = if is_bare { 1 } else { RECORD_WEIGHT };
         let size = weight * listed.source.len() + RECORD_WEIGHT * listed.target.len();
         let mut pending = state.pending.borrow_mut();
         match (&mut *pending, self.cache_space.get().checked_sub(size)) {

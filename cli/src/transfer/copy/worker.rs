@@ -7,7 +7,7 @@ use super::{
     pair::{BucketPair, SyncMode},
     tally::Tally,
 };
-use crate::transfer::model::options::TransferOptions;
+use crate::transfer::model::{options::TransferOptions, version::ListedVersion};
 
 pub struct KeyWorker<'a> {
     pub pair: &'a BucketPair,
@@ -22,6 +22,11 @@ pub struct KeyWorker<'a> {
 }
 
 impl KeyWorker<'_> {
+    /// The versions that the source has for a key right now.
+    pub async fn look_up_source(&mut self, key: &str) -> Result<Vec<ListedVersion>, String> {
+        self.copier.source.look_up_key(key, self.pair.lists_versions).await
+    }
+
     /// Counts something about the present key that needs work or a note.
     pub fn record_finding(&mut self, count: impl FnOnce(&mut Tally)) {
         self.has_finding = true;

@@ -1,7 +1,7 @@
 //! The *attributes* of a version: its tags, its object lock and its ACL.
 //!
 //! Clients can change them without a new ETag or `Last-Modified`. A listing of S3 does not show
-//! such a change, so an import must read the attributes of each version of its source separately.
+//! such a change, so an import must ask for the attributes of each version, except from MinIO.
 
 use std::collections::BTreeMap;
 

@@ -12,10 +12,14 @@ use mews_http::limits::Limits;
 use mews_s3::object::meta::{USER_METADATA_MAX, encode_rfc2047};
 
 use super::attributes::Attributes;
+use crate::client::HttpResponse;
 
 /// Begins the name of each header field with user metadata.
 pub const USER_PREFIX: &str = "x-amz-meta-";
 pub const ENCRYPTION_HEADER: &str = "x-amz-server-side-encryption";
+
+/// The one stored header field that the listings of MinIO do not show.
+pub const UNLISTED_HEADER: &str = "expires";
 
 /// The most header fields that an upload needs beside user metadata, such as those of its
 /// signature.
@@ -30,6 +34,8 @@ pub struct ObjectFeatures {
     pub hides_tags: bool,
     /// Whether a HEAD may omit retention and legal hold, so that they need requests of their own.
     pub hides_locks: bool,
+    /// Whether a listing with `metadata=true` has the metadata, tags and lock of each version.
+    pub lists_metadata: bool,
     /// Whether the ACLs of objects are read and copied.
     pub has_acls: bool,
     /// Whether no object may gain an ACL, as with `mews restore --objects-only`. An object in the
@@ -51,6 +57,14 @@ pub struct SourceFile {
     pub is_from_backup: bool,
 }
 
+/// What a listing of MinIO with `metadata=true` adds about a version.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ListedMetadata {
+    /// The answer that a HEAD request would get, without [`UNLISTED_HEADER`].
+    pub head: HttpResponse,
+    pub tags: BTreeMap<String, String>,
+}
+
 /// What a listing tells about a version or a delete marker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListedVersion {
@@ -66,6 +80,7 @@ pub struct ListedVersion {
     pub file: Option<Rc<SourceFile>>,
     /// All other properties, if this version is in the cluster and its record is not damaged.
     pub record: Option<Rc<ObjectRecord>>,
+    pub metadata: Option<Rc<ListedMetadata>>,
 }
 
 /// The versions of one object key at the source, and in the cluster (`target`). Both lists begin
@@ -97,6 +112,9 @@ pub struct VersionInfo {
     pub lacks_attributes: bool,
     /// Describes each property of this version that a copy will lack.
     pub losses: Vec<String>,
+    /// Whether this description comes from a listing alone. It is then incomplete, so the version
+    /// is inspected before it is copied.
+    pub is_provisional: bool,
 }
 
 impl VersionInfo {
@@ -105,9 +123,10 @@ impl VersionInfo {
         if self.listed.is_marker || copy.listed.is_marker {
             return self.listed.is_marker == copy.listed.is_marker;
         }
+        let is_known = |(name, _): &(&String, _)| !self.is_provisional || *name != UNLISTED_HEADER;
         self.listed.size == copy.listed.size
             && self.has_content_of(copy)
-            && self.encode_headers().eq(copy.encode_headers())
+            && self.encode_headers().eq(copy.encode_headers().filter(is_known))
     }
 
     /// Whether the ETags show that `copy` has the bytes of this version.

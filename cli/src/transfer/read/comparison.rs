@@ -55,12 +55,15 @@ impl<'a> Comparison<'a> {
         source: &'a ObjectSource,
         target: Option<&'a S3Bucket>,
         lists_versions: bool,
+        lists_metadata: bool,
     ) -> Result<Self, String> {
         let prefix = source.prefix();
         Ok(Self {
             source: match source {
                 ObjectSource::Store(bucket) => SourceKeys::Store(
-                    Listing::new(bucket, prefix, lists_versions).into(),
+                    Listing::new(bucket, prefix, lists_versions)
+                        .with_metadata(lists_metadata)
+                        .into(),
                     S3Connection::new(&bucket.store).into(),
                 ),
                 ObjectSource::Files(bucket) => SourceKeys::Files(folder::list_keys(bucket)?),
@@ -148,7 +151,7 @@ mod tests {
         target: Option<&S3Bucket>,
     ) -> Result<Vec<String>, ListingError> {
         let source = ObjectSource::Store(source.clone().into());
-        let mut comparison = Comparison::new(&source, target, false).unwrap();
+        let mut comparison = Comparison::new(&source, target, false, false).unwrap();
         let mut lines = Vec::new();
         while let Some(pair) = smol::block_on(comparison.next_key_versions())? {
             lines.push(format!("{} {}{}", pair.key, pair.source.len(), pair.target.len()));

@@ -191,6 +191,6 @@ fn to_listed(file: SourceFile) -> ListedVersion {
         etag: object.etag.clone(),
         modified: date::round_to_second(modified),
         file: Some(Rc::new(file)),
-        record: None,
+        ..ListedVersion::default()
     }
 }

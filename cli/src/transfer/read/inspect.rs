@@ -3,7 +3,9 @@
 //!
 //! One HEAD request tells most of these properties. Further requests are sent only for the things
 //! that this store may leave out of its answer, because extra requests would multiply the time of
-//! an import.
+//! an import. The head of a GET, or a listing of MinIO, can take the place of that HEAD.
+
+use std::collections::BTreeMap;
 
 use mews_base::{date, time::Timestamp};
 use mews_domain::{digest, limits::STORAGE_CLASSES};
@@ -12,7 +14,7 @@ use mews_s3::object::meta::{CLASS_HEADER, IMPORT_HEADER, STORED_HEADERS};
 use crate::{
     client::{HttpResponse, S3Bucket, S3Connection, S3Request, uri_encode, wall_clock},
     transfer::model::{
-        attributes::{Attributes, Retention, parse_acl, parse_tags},
+        attributes::{Retention, parse_acl, parse_tags},
         version::{ENCRYPTION_HEADER, ListedVersion, ObjectFeatures, USER_PREFIX, VersionInfo},
         xml::Element,
     },
@@ -59,11 +61,23 @@ fn is_restore_finished(header: &str) -> bool {
 impl Inspector<'_> {
     /// Reads one listed version. Fails only if the store does not answer.
     pub async fn inspect_version(&mut self, listed: &ListedVersion) -> Result<Inspection, String> {
-        let mut info = VersionInfo { listed: listed.clone(), ..VersionInfo::default() };
+        let info = VersionInfo { listed: listed.clone(), ..VersionInfo::default() };
         if listed.is_marker {
             return Ok(Inspection::Found(info.into()));
         }
         let head = self.send_request("HEAD", "", &info).await?;
+        self.inspect_head(listed, &head, None).await
+    }
+
+    /// Reads a version whose `head` is known already. `listed_tags` are its tags, if a listing has
+    /// shown them.
+    pub async fn inspect_head(
+        &mut self,
+        listed: &ListedVersion,
+        head: &HttpResponse,
+        listed_tags: Option<&BTreeMap<String, String>>,
+    ) -> Result<Inspection, String> {
+        let mut info = VersionInfo { listed: listed.clone(), ..VersionInfo::default() };
         let is_archived = matches!(head.header(CLASS_HEADER), Some("GLACIER" | "DEEP_ARCHIVE"))
             || head.header("x-amz-archive-status").is_some();
         let is_restored = head.header("x-amz-restore").is_some_and(is_restore_finished);
@@ -72,8 +86,9 @@ impl Inspector<'_> {
             (200, _) if is_archived && !is_restored => "archived; restore it first".to_owned(),
             (200, Some(size)) => {
                 info.listed.size = size;
-                parse_head(&mut info, &head, self.key);
-                self.read_attributes(&mut info, &head).await?;
+                parse_head(&mut info, head, self.key);
+                info.attributes.tags = self.read_tags(&mut info, head, listed_tags).await?;
+                self.read_protection(&mut info, head).await?;
                 return Ok(Inspection::Found(info.into()));
             }
             (200, None) => "no length".to_owned(),
@@ -119,24 +134,32 @@ impl Inspector<'_> {
         Ok(parsed.ok())
     }
 
-    /// Fills in the tags, the lock and the ACL of a version. `head` is the answer to its HEAD
-    /// request.
-    async fn read_attributes(
+    /// The tags of a version. Those of a listing are used only if `head` confirms their number.
+    async fn read_tags(
+        &mut self,
+        info: &mut VersionInfo,
+        head: &HttpResponse,
+        listed_tags: Option<&BTreeMap<String, String>>,
+    ) -> Result<BTreeMap<String, String>, String> {
+        match (head.header("x-amz-tagging-count"), listed_tags) {
+            (Some("0"), _) => Ok(BTreeMap::new()),
+            (None, _) if !self.features.hides_tags => Ok(BTreeMap::new()),
+            (Some(count), Some(tags)) if count.parse() == Ok(tags.len()) => Ok(tags.clone()),
+            (Some(_) | None, _) => {
+                let tags = self.read_document(info, ("tags", "tagging"), parse_tags).await?;
+                Ok(tags.unwrap_or_default())
+            }
+        }
+    }
+
+    /// Fills in the lock and the ACL of a version. `head` is the answer to its HEAD request.
+    async fn read_protection(
         &mut self,
         info: &mut VersionInfo,
         head: &HttpResponse,
     ) -> Result<(), String> {
-        let may_have_tags = match head.header("x-amz-tagging-count") {
-            Some(count) => count != "0",
-            None => self.features.hides_tags,
-        };
-        let tags = if may_have_tags {
-            self.read_document(info, ("tags", "tagging"), parse_tags).await?
-        } else {
-            None
-        };
-        let retention = self.read_retention(info, head).await?;
-        let has_legal_hold = match head.header("x-amz-object-lock-legal-hold") {
+        info.attributes.retention = self.read_retention(info, head).await?;
+        info.attributes.has_legal_hold = match head.header("x-amz-object-lock-legal-hold") {
             None if self.features.hides_locks => {
                 let is_on =
                     |text: &str| Ok(Element::parse_any(text)?.find_text("Status") == Some("ON"));
@@ -144,18 +167,15 @@ impl Inspector<'_> {
             }
             status => status == Some("ON"),
         };
-        let mut acl = None;
         if self.features.has_acls
             && let Some((canned, is_exact)) =
                 self.read_document(info, ("ACL", "acl"), parse_acl).await?
         {
-            acl = canned;
+            info.attributes.acl = canned;
             if !is_exact {
                 info.losses.push("without grants beyond a canned ACL".to_owned());
             }
         }
-        info.attributes =
-            Attributes { tags: tags.unwrap_or_default(), retention, has_legal_hold, acl };
         Ok(())
     }
 

@@ -3,12 +3,16 @@
 //! Stores differ in how they continue a listing, and some get it wrong. A listing that ends early
 //! would silently lose objects, so this module fails wherever it cannot be sure to have seen all.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    rc::Rc,
+};
 
 use mews_base::date;
 use mews_domain::digest;
 use percent_encoding::percent_decode_str;
 
+use super::metadata::parse_metadata;
 use crate::{
     client::{HttpResponse, S3Bucket, S3Connection, S3Request, S3Store, uri_encode},
     transfer::model::{version::ListedVersion, xml::Element},
@@ -85,6 +89,7 @@ fn parse_entry(
     if lists_versions {
         version.id = Some(element.find_text("VersionId").unwrap_or("null").to_owned());
     }
+    version.metadata = parse_metadata(element, &version).map(Rc::new);
     let key = decode_key(root, element.find_text("Key").ok_or("an object has no key")?);
     Ok(ListEntry { key, is_latest: text("IsLatest") == "true", version })
 }
@@ -141,6 +146,8 @@ fn build_next_query(
 pub struct Listing {
     access: S3Bucket,
     lists_versions: bool,
+    /// Whether the pages are requested with MinIO's `metadata=true`.
+    lists_metadata: bool,
     /// The parameters that the requests for all pages have in common.
     base_query: String,
     /// The rest of the last page.
@@ -166,12 +173,17 @@ impl Listing {
         Self {
             access: access.clone(),
             lists_versions,
+            lists_metadata: false,
             base_query,
             entries: VecDeque::new(),
             next_query: Some(String::new()),
             last_page: BTreeSet::new(),
             seen_pages: BTreeSet::new(),
         }
+    }
+
+    pub fn with_metadata(self, lists_metadata: bool) -> Self {
+        Self { lists_metadata, ..self }
     }
 
     /// The next key with its versions. `None` at the end of the listing.
@@ -201,11 +213,8 @@ impl Listing {
     async fn fill_entries(&mut self, connection: &mut S3Connection) -> Result<(), String> {
         while self.entries.is_empty() {
             let Some(query) = self.next_query.take() else { break };
-            let request = S3Request::bucket("GET").query(format!("{}{query}", self.base_query));
             let failed = |reason| format!("cannot list it at {}: {reason}", self.access.store.url);
-            let response = connection.send(&self.access, &request).await;
-            let response = response.and_then(HttpResponse::require_success).map_err(failed)?;
-            let page = parse_page(&response.text(), self.lists_versions).map_err(failed)?;
+            let page = self.fetch_page(connection, &query).await.map_err(failed)?;
 
             let listed: BTreeSet<_> = page.entries.iter().map(ListEntry::identify).collect();
             // A store that sends the same page twice would go on for ever, so each page gets a
@@ -223,6 +232,31 @@ impl Listing {
             self.next_query = page.next_query;
         }
         Ok(())
+    }
+
+    /// Fetches the page with these further parameters.
+    async fn fetch_page(
+        &self,
+        connection: &mut S3Connection,
+        query: &str,
+    ) -> Result<ListPage, String> {
+        let mut fetch = async |extension: &str| {
+            let query = format!("{}{extension}{query}", self.base_query);
+            let request = S3Request::bucket("GET").query(query);
+            let response = connection.send(&self.access, &request).await;
+            parse_page(
+                &response.and_then(HttpResponse::require_success)?.text(),
+                self.lists_versions,
+            )
+        };
+        // MinIO uses the names of metadata as XML names, so a quote in one of them spoils the page.
+        // The metadata can also make a page too large. Such a page is fetched again without it.
+        if self.lists_metadata
+            && let Ok(page) = fetch("&metadata=true").await
+        {
+            return Ok(page);
+        }
+        fetch("").await
     }
 }
 
@@ -259,6 +293,7 @@ pub async fn is_store_down(store: &S3Store) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::tests::{response_with_body, start_server};
 
     #[test]
     fn keys_are_decoded_if_the_store_encodes_them() {
@@ -269,5 +304,21 @@ mod tests {
         };
         assert_eq!(parse_key("<EncodingType>url</EncodingType>"), " a+b c\n");
         assert_eq!(parse_key(""), " a%2Bb+c%0A");
+    }
+
+    #[test]
+    fn page_with_malformed_metadata_is_listed_without_it() {
+        let build_page = |metadata: &str| {
+            let entry = format!("<Contents><Key>a</Key>{metadata}</Contents>");
+            response_with_body(&format!("<ListBucketResult>{entry}</ListBucketResult>"))
+        };
+        let malformed = "<UserMetadata><X-Amz-Meta-O'clock>1</X-Amz-Meta-O'clock></UserMetadata>";
+        let (addr, server) = start_server(vec![vec![build_page(malformed), build_page("")]]);
+        let bucket = S3Store::resolve(&addr.to_string(), "").unwrap().bucket("b");
+        let mut listing = Listing::new(&bucket, "", false).with_metadata(true);
+        let listed = smol::block_on(listing.next_key(&mut S3Connection::new(&bucket.store)));
+        assert_eq!(listed.unwrap().unwrap().0, "a");
+        let requests = server.join().unwrap();
+        assert!(requests.iter().map(|it| it.contains("metadata=true")).eq([true, false]));
     }
 }

@@ -9,6 +9,7 @@ pub mod file;
 pub mod folder;
 pub mod inspect;
 pub mod listing;
+mod metadata;
 mod plain_folder;
 pub mod reader;
 pub mod records;

@@ -20,7 +20,8 @@ use crate::{
 
 /// Reads one object at a time: through a connection to a store, or from the file that is open.
 pub enum SourceReader<'a> {
-    Store(&'a S3Bucket, Box<S3Connection>),
+    /// The second connection is opened on demand, for requests while a GET occupies the first.
+    Store(&'a S3Bucket, Box<S3Connection>, Option<Box<S3Connection>>),
     Files(&'a FileBucket, Option<OpenFile>),
 }
 
@@ -33,7 +34,7 @@ impl<'a> SourceReader<'a> {
     }
 
     pub fn for_store(bucket: &'a S3Bucket) -> Self {
-        Self::Store(bucket, S3Connection::new(&bucket.store).into())
+        Self::Store(bucket, S3Connection::new(&bucket.store).into(), None)
     }
 
     /// Lists one key anew. Returns its versions, the oldest first.
@@ -43,7 +44,7 @@ impl<'a> SourceReader<'a> {
         lists_versions: bool,
     ) -> Result<Vec<ListedVersion>, String> {
         match self {
-            Self::Store(bucket, connection) => {
+            Self::Store(bucket, connection, _) => {
                 listing::look_up_key(connection, bucket, key, lists_versions).await
             }
             Self::Files(bucket, _) => folder::look_up_key(bucket, key),
@@ -58,7 +59,7 @@ impl<'a> SourceReader<'a> {
         features: ObjectFeatures,
     ) -> Result<Inspection, String> {
         match self {
-            Self::Store(bucket, connection) => {
+            Self::Store(bucket, connection, _) => {
                 Inspector { connection, bucket, features, key }.inspect_version(listed).await
             }
             Self::Files(..) => Ok(match &listed.file {
@@ -66,6 +67,49 @@ impl<'a> SourceReader<'a> {
                 None => Inspection::Missing,
             }),
         }
+    }
+
+    /// Describes a version by the metadata in its listing, which needs no request. Returns `None`
+    /// if the listing has none, or if the version cannot be copied.
+    pub async fn inspect_listed(
+        &mut self,
+        key: &str,
+        listed: &ListedVersion,
+        features: ObjectFeatures,
+    ) -> Result<Option<VersionInfo>, String> {
+        let (Self::Store(bucket, connection, _), Some(metadata)) = (self, &listed.metadata) else {
+            return Ok(None);
+        };
+        let mut inspector = Inspector { connection, bucket, features, key };
+        Ok(match inspector.inspect_head(listed, &metadata.head, Some(&metadata.tags)).await? {
+            Inspection::Found(info) => Some(VersionInfo { is_provisional: true, ..*info }),
+            Inspection::Missing | Inspection::Unreadable(_) => None,
+        })
+    }
+
+    /// Like [`Self::inspect_version`], but begins to read a version of one part, so that a single
+    /// request serves its inspection and its copy. It then also returns the head of that response,
+    /// whose bytes come from [`Self::read_chunk`].
+    pub async fn inspect_for_copy(
+        &mut self,
+        key: &str,
+        listed: &ListedVersion,
+        features: ObjectFeatures,
+    ) -> Result<(Inspection, Option<HttpResponse>), String> {
+        // After any failure, the HEAD below retries, and finds the reason.
+        if let Self::Store(bucket, connection, spare) = self
+            && !listed.etag.contains('-')
+            && let read = build_read(key, listed, Piece::Whole)
+            && let Ok(head) = connection.open_response(bucket, &read).await
+            && head.status == 200
+            && head.content_length().is_some()
+        {
+            let connection = spare.get_or_insert_with(|| S3Connection::new(&bucket.store).into());
+            let listed_tags = listed.metadata.as_ref().map(|metadata| &metadata.tags);
+            let mut inspector = Inspector { connection, bucket, features, key };
+            return Ok((inspector.inspect_head(listed, &head, listed_tags).await?, Some(head)));
+        }
+        Ok((self.inspect_version(key, listed, features).await?, None))
     }
 
     /// Asks a store for the length of one part of a multipart version. Numbers begin with 1.
@@ -76,7 +120,7 @@ impl<'a> SourceReader<'a> {
         listed: &ListedVersion,
         number: u64,
     ) -> Result<Option<u64>, String> {
-        let Self::Store(bucket, connection) = self else { return Ok(None) };
+        let Self::Store(bucket, connection, _) = self else { return Ok(None) };
         let query = select_version(&format!("partNumber={number}"), listed.id.as_deref());
         let part = connection.send(bucket, &S3Request::object("HEAD", key).query(query)).await?;
         Ok(if part.is_success() { part.content_length() } else { None })
@@ -92,7 +136,7 @@ impl<'a> SourceReader<'a> {
         piece: Piece,
     ) -> Result<HttpResponse, CopyError> {
         match self {
-            Self::Store(bucket, connection) => Ok(connection
+            Self::Store(bucket, connection, _) => Ok(connection
                 .open_response(bucket, &build_read(key, &version.listed, piece))
                 .await?),
             Self::Files(_, open) => {
@@ -107,7 +151,7 @@ impl<'a> SourceReader<'a> {
     /// The next bytes of the open piece; `None` at its end.
     pub async fn read_chunk(&mut self) -> Result<Option<&[u8]>, CopyError> {
         match self {
-            Self::Store(_, connection) => Ok(connection.read_chunk().await?),
+            Self::Store(_, connection, _) => Ok(connection.read_chunk().await?),
             Self::Files(_, Some(file)) => file.read_chunk(),
             Self::Files(_, None) => Err(io::Error::from(io::ErrorKind::NotConnected).into()),
         }

@@ -132,8 +132,8 @@ fn to_listed(record: ObjectRecord, lists_versions: bool) -> ListedVersion {
         size: record.size,
         etag: record.etag.clone(),
         modified: date::round_to_second(modified),
-        file: None,
         record: Some(Rc::new(record)),
+        ..ListedVersion::default()
     }
 }
 

@@ -1,176 +1,11 @@
 //! Imports from a mock store that behaves in ways that Mews does not.
 
-use std::{
-    collections::BTreeMap,
-    io::{BufRead, BufReader, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
-    process::{Command, Output},
-    sync::{Arc, Mutex},
-    thread,
+use super::{
+    assert_omitted,
+    mock::{MockImport, MockObject, format_bucket_list},
+    parse_incomplete, parse_summary,
 };
-
-use mews_core::domain::digest;
-
-use super::{assert_omitted, parse_incomplete, parse_summary};
-use crate::{
-    daemon::{BUCKET, Daemon},
-    programs, signed,
-};
-
-#[derive(Clone, Default)]
-struct MockObject {
-    /// One for an object that is no multipart upload.
-    parts: Vec<&'static str>,
-    /// Header lines.
-    fields: String,
-    /// An ETag that says nothing about the content.
-    etag: Option<String>,
-    /// The status of each read, unless it is 0.
-    refusal: u16,
-}
-
-impl MockObject {
-    fn with_parts(parts: &[&'static str]) -> Self {
-        Self { parts: parts.to_vec(), ..Self::default() }
-    }
-
-    fn etag(&self) -> String {
-        let sums: Vec<_> = self.parts.iter().map(|part| digest::md5(part.as_bytes())).collect();
-        self.etag.clone().unwrap_or_else(|| match &sums[..] {
-            [sum] => hex::encode(sum),
-            _ => digest::multipart_etag(&sums),
-        })
-    }
-}
-
-/// The bucket [`BUCKET`] in the region `far-away`, for temporary credentials. All its objects are
-/// from 2020.
-#[derive(Default)]
-struct MockBucket {
-    objects: BTreeMap<String, MockObject>,
-    /// Documents by their query.
-    settings: BTreeMap<&'static str, String>,
-    /// Whole answers, by the beginning of the request.
-    answers: BTreeMap<&'static str, (u16, String, String)>,
-}
-
-impl MockBucket {
-    /// Like SeaweedFS 4.18, compares `If-Match` with the current version, whichever one is read.
-    fn fails_condition(&self, key: &str, head: &str) -> bool {
-        let wanted = head.lines().find_map(|line| line.strip_prefix("if-match: "));
-        let current = self.objects.get(key).map(MockObject::etag);
-        wanted.is_some_and(|wanted| current.as_deref() != Some(wanted.trim_matches('"')))
-    }
-
-    /// The status, the header lines and the body.
-    fn answer_request(&self, head: &str) -> (u16, String, String) {
-        let target = head.split(' ').nth(1).expect("a request line");
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let key = path.strip_prefix(&format!("/{BUCKET}/"));
-        if !head.contains("x-amz-security-token: a-token") {
-            (403, String::new(), String::new())
-        } else if !head.contains("/far-away/s3/") {
-            (301, "x-amz-bucket-region: far-away\r\n".to_owned(), String::new())
-        } else if key.is_some_and(|key| self.fails_condition(key, head)) {
-            (412, String::new(), String::new())
-        } else if let Some((_, answer)) = self.answers.iter().find(|it| head.starts_with(*it.0)) {
-            answer.clone()
-        } else if let (None, true) = (key, query.contains("list-type=2")) {
-            let line = |(key, _): (&String, _)| format!("<Contents><Key>{key}</Key></Contents>");
-            let lines: String = self.objects.iter().map(line).collect();
-            (200, String::new(), format!("<ListBucketResult>{lines}</ListBucketResult>"))
-        } else if let (None, Some(document)) = (key, self.settings.get(query)) {
-            (200, String::new(), document.clone())
-        } else if let Some(object) = key.and_then(|key| self.objects.get(key))
-            && (query.is_empty() || query.starts_with("partNumber="))
-        {
-            let number = query.strip_prefix("partNumber=").and_then(|it| it.parse::<usize>().ok());
-            let body = number.map_or(object.parts.concat(), |it| object.parts[it - 1].to_owned());
-            let etag = object.etag();
-            let date = "Wed, 01 Jan 2020 00:00:00 GMT";
-            let fields = format!("etag: \"{etag}\"\r\nlast-modified: {date}\r\n{}", object.fields);
-            (object.refusal.max(200), fields, body)
-        } else {
-            (404, String::new(), String::new())
-        }
-    }
-}
-
-fn serve_connection(mut stream: TcpStream, bucket: &Mutex<MockBucket>) {
-    let mut lines =
-        BufReader::new(stream.try_clone().expect("a socket")).lines().map_while(Result::ok);
-    loop {
-        let head = lines.by_ref().take_while(|it| !it.is_empty()).collect::<Vec<_>>().join("\n");
-        if head.is_empty() {
-            return;
-        }
-        let (status, fields, body) = bucket.lock().expect("no panic").answer_request(&head);
-        let len = body.len();
-        let body = if head.starts_with("HEAD") { "" } else { &body };
-        let answer = format!("HTTP/1.1 {status} X\r\ncontent-length: {len}\r\n{fields}\r\n{body}");
-        if stream.write_all(answer.as_bytes()).is_err() {
-            return;
-        }
-    }
-}
-
-struct MockImport {
-    source: SocketAddr,
-    bucket: Arc<Mutex<MockBucket>>,
-    target: Daemon,
-}
-
-impl MockImport {
-    fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let source = listener.local_addr().expect("an address");
-        let bucket = Arc::default();
-        let shared: Arc<Mutex<MockBucket>> = Arc::clone(&bucket);
-        thread::spawn(move || {
-            for stream in listener.incoming().map_while(Result::ok) {
-                let bucket = Arc::clone(&shared);
-                thread::spawn(move || serve_connection(stream, &bucket));
-            }
-        });
-        Self { source, bucket, target: Daemon::start(programs::mewsd()) }
-    }
-
-    fn put_object(&self, key: &str, object: MockObject) {
-        self.bucket.lock().expect("no panic").objects.insert(key.to_owned(), object);
-    }
-
-    fn put_setting(&self, query: &'static str, document: &str) {
-        self.bucket.lock().expect("no panic").settings.insert(query, document.to_owned());
-    }
-
-    fn put_answer(&self, request: &'static str, fields: &str, body: &str) {
-        let answer = (200, fields.to_owned(), body.to_owned());
-        self.bucket.lock().expect("no panic").answers.insert(request, answer);
-    }
-
-    fn refuse_request(&self, request: &'static str) {
-        let answer = (403, String::new(), String::new());
-        self.bucket.lock().expect("no panic").answers.insert(request, answer);
-    }
-
-    fn run_import(&self, args: &[&str]) -> Output {
-        self.import_from("s3", &[&["--bucket", BUCKET], args].concat())
-    }
-
-    /// Without `--endpoint`: the directory must lead to the S3 port.
-    fn import_from(&self, kind: &str, args: &[&str]) -> Output {
-        let mut command = Command::new(programs::mews());
-        command.env_clear().envs([
-            ("AWS_ACCESS_KEY_ID", "temporary"),
-            ("AWS_SECRET_ACCESS_KEY", "a-secret"),
-            ("AWS_SESSION_TOKEN", "a-token"),
-            ("AWS_REGION", "nearby"),
-        ]);
-        command.arg("--dir").arg(self.target.dir()).args(["--json", "import", kind]);
-        command.arg(format!("http://{}", self.source)).args(args);
-        command.output().expect("it runs")
-    }
-}
+use crate::{daemon::BUCKET, signed};
 
 #[test]
 fn unreadable_objects_are_named_in_the_preview_and_stop_no_others() {
@@ -236,12 +71,6 @@ fn website_with_private_objects_is_not_published() {
     assert_eq!(signed::get(&import.target, "?policy=").status, 200);
 }
 
-fn format_bucket_list(names: &[&str]) -> String {
-    let list: String =
-        names.iter().map(|it| format!("<Bucket><Name>{it}</Name></Bucket>")).collect();
-    format!("<ListAllMyBucketsResult><Buckets>{list}</Buckets></ListAllMyBucketsResult>")
-}
-
 #[test]
 fn unreadable_bucket_stops_no_other() {
     let import = MockImport::start();
@@ -264,7 +93,7 @@ fn bucket_in_an_unreachable_region_stops_no_other() {
     import.put_answer("GET / ", "", &list);
     let fields = "x-amz-bucket-region: far-away\r\n".to_owned();
     let redirect = (301, fields, "<Error><Code>PermanentRedirect</Code></Error>".to_owned());
-    import.bucket.lock().expect("no panic").answers.insert("GET /abroad?", redirect);
+    import.lock_bucket().answers.insert("GET /abroad?", redirect);
     import.put_object("photo", MockObject::with_parts(&["copied"]));
     let args = ["--yes", "--region", "far-away"];
     let summary = parse_incomplete(&import.import_from("s3", &args));
