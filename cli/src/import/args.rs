@@ -18,8 +18,8 @@ use crate::{
     name = "import",
     example = "Show what an import from Garage would do:\n  {command_name} garage \
                http://10.0.0.2:3903 --token TOKEN --diff",
-    note = "An import never modifies the source or deletes objects from the cluster. Output lines \
-            starting with ! report remaining differences from the source.",
+    note = "An import never modifies the source, and deletes objects from the cluster only with \
+            --delete. Output lines starting with ! report remaining differences from the source.",
     error_code(0, "Objects and access rights match the source."),
     error_code(
         1,
@@ -57,8 +57,8 @@ pub fn check_usage(options: &TransferOptions) -> Result<(), Failure> {
     if !(1..=1024).contains(&options.connections) {
         return Err(Failure::usage("--connections must be from 1 to 1024"));
     }
-    if options.verify && (options.diff || options.overwrite) {
-        return Err(Failure::usage("--verify cannot be used with --diff or --overwrite"));
+    if options.verify && (options.diff || options.overwrite || options.delete) {
+        return Err(Failure::usage("--verify cannot be used with --diff, --overwrite or --delete"));
     }
     Ok(())
 }
@@ -96,6 +96,10 @@ macro_rules! source {
             /// settings, and revoke access that the source does not grant
             #[argh(switch)]
             pub overwrite: bool,
+            /// delete the imported objects that the source no longer has; refuses a bucket that
+            /// clients have written to
+            #[argh(switch)]
+            pub delete: bool,
             /// do not verify objects against the source's ETags; for stores whose ETags are not MD5
             /// checksums
             #[argh(switch)]
@@ -116,6 +120,7 @@ macro_rules! source {
                     connections: self.connections,
                     diff: self.diff,
                     overwrite: self.overwrite,
+                    delete: self.delete,
                     consent: AccessConsent::default(),
                     objects_only: false,
                     only_missing: false,

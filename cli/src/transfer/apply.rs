@@ -3,7 +3,8 @@
 //! 1. Create the access keys and the buckets. Nobody has access to a new bucket yet.
 //! 2. For each bucket, write its settings, and only then its permissions and public access. So a
 //!    `Deny` in its policy is in force before anybody can use the bucket.
-//! 3. Copy the objects, and then write the settings that would have hindered the copy.
+//! 3. With `--delete`, delete objects in all buckets. Then copy the objects of each bucket, and
+//!    write the settings that would have hindered the copy.
 //! 4. For a restore, set the quotas and the creators, whose quotas apply too. They come last,
 //!    because a bucket may have exceeded its quota.
 //!
@@ -21,13 +22,13 @@ use mews_domain::bucket::mark;
 
 use super::{
     copy::{
-        pair::SyncMode,
+        pair::{BucketPair, SyncMode},
         progress::Progress,
         settings::{write_deferred_settings, write_settings},
-        walk::{BucketDiff, BucketWalk, WalkEnd},
+        walk::{BucketDiff, BucketWalk, WalkEnd, take_census},
     },
     model::{inventory::Treatment, version::KeyVersions},
-    plan::{marks, settings::SettingsPlan},
+    plan::{deletion::find_refusal, marks, settings::SettingsPlan},
     report::Summary,
     session::Session,
     survey::BucketSurvey,
@@ -52,6 +53,8 @@ struct ReadyBucket {
     /// The object keys that need work, if the preview has found them all. With `None`, all objects
     /// are compared again.
     pending: Option<Vec<KeyVersions>>,
+    /// Whether the preview has announced deletions.
+    has_deletions: bool,
     /// After step 3: whether a repetition would find nothing more to copy.
     has_all_objects: bool,
 }
@@ -89,6 +92,15 @@ pub fn apply_plan(
         }
     }
 
+    for bucket in ready.iter().filter(|bucket| bucket.has_deletions) {
+        let name = session.name_bucket(bucket.position);
+        match delete_objects(session, bucket) {
+            Ok(diff) => summary.add_tally(&name, diff.tally),
+            Err(reason) => {
+                summary.record_failure(format!("bucket {name}: nothing deleted: {reason}"))
+            }
+        }
+    }
     let filled = fill_buckets(session, ready, &progress, &mut summary);
     applier
         .apply_each(session.plan.changes.iter().filter(|change| is_last_change(session, change)));
@@ -187,7 +199,16 @@ fn configure_bucket(
     // The preview's list of differing keys holds only if the bucket behaves as the preview has
     // assumed.
     let pending = survey.objects.pending.filter(|_| survey.settings.features == settings.features);
-    Ok(ReadyBucket { position, id, target, settings, pending, has_all_objects: false })
+    let has_deletions = survey.objects.tally.deleted.count > 0;
+    Ok(ReadyBucket {
+        position,
+        id,
+        target,
+        settings,
+        pending,
+        has_deletions,
+        has_all_objects: false,
+    })
 }
 
 /// Step 2, second half: gives a bucket its permissions and public access, unless the source's
@@ -207,6 +228,38 @@ fn give_access(
     if session.source.buckets[bucket.position].treatment == Treatment::Create {
         remove_mark(session, bucket, &mark::build_access_mark(&name), summary);
     }
+}
+
+impl ReadyBucket {
+    /// `None` if nobody may read the objects at the source.
+    fn pair_with_source(&self, session: &Session<'_>) -> Option<BucketPair> {
+        let target = Some(self.target.clone());
+        session.pair_buckets(self.position, Some(&self.id), target, self.settings.features)
+    }
+}
+
+/// The beginning of step 3: deletes the objects of one bucket that the source no longer has.
+fn delete_objects(session: &Session<'_>, bucket: &ReadyBucket) -> Result<BucketDiff, String> {
+    let Some(pair) = bucket.pair_with_source(session) else { return Ok(BucketDiff::default()) };
+    let is_unlisted = |listed: &&KeyVersions| listed.source.is_empty();
+    let keys =
+        bucket.pending.as_ref().map(|keys| keys.iter().filter(is_unlisted).cloned().collect());
+    // Without the preview's keys, the walk deletes all that the source lacks by now. But the source
+    // may have been emptied while the command waited for its confirmation.
+    if keys.is_none()
+        && let Some(reason) =
+            find_refusal(&session.source.buckets[bucket.position], Some(&take_census(&pair)?))
+    {
+        return Err(reason);
+    }
+    let walk = BucketWalk {
+        pair: &pair,
+        options: &session.options,
+        mode: SyncMode::Delete,
+        progress: &Progress::new("deleting: checked ", None),
+        cache_space: &Cell::new(0),
+    };
+    Ok(walk.walk_keys(keys))
 }
 
 /// Step 3: copies the objects of each bucket. Returns the buckets in which each object was tried,
@@ -247,12 +300,7 @@ fn copy_objects(
     if session.source.purpose.only_heals() {
         return BucketDiff::default();
     }
-    let target = Some(bucket.target.clone());
-    let Some(pair) =
-        session.pair_buckets(bucket.position, Some(&bucket.id), target, bucket.settings.features)
-    else {
-        return BucketDiff::default();
-    };
+    let Some(pair) = bucket.pair_with_source(session) else { return BucketDiff::default() };
     let walk = BucketWalk {
         pair: &pair,
         options: &session.options,

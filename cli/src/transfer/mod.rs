@@ -12,7 +12,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `apply`, `heal`, `report`, `survey`, `session` | the steps of a transfer, over all buckets |
+//! | `apply`, `heal`, `report`, `revision`, `survey`, `session` | the steps of a transfer, over all buckets |
 //! | `copy` | compares and copies the objects of one bucket |
 //! | `plan`, `read` | decides what changes; reads stores and folders |
 //! | `model` | the data |
@@ -24,6 +24,7 @@ pub mod model;
 pub mod plan;
 pub mod read;
 mod report;
+mod revision;
 mod session;
 mod survey;
 mod temporary_key;
@@ -56,6 +57,9 @@ impl Findings {
 /// Compares the settings and objects of all buckets. It changes none of them.
 pub fn compare_stores(session: &mut Session<'_>) -> Result<Findings, Failure> {
     let mut surveys = survey::survey_buckets(session)?;
+    if !session.source.purpose.is_restore() {
+        revision::revise_import(session, &mut surveys);
+    }
     let lost = heal::survey_losses(session, &mut surveys);
     let preview = Preview::new(session, &surveys);
     Ok(Findings { surveys, lost, preview })

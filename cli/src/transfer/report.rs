@@ -40,6 +40,8 @@ pub struct Preview {
     same: u64,
     /// The number of objects that only the cluster has.
     added: u64,
+    /// The number of objects that `--delete` removes.
+    deleted: u64,
     /// A phrase for each bucket that becomes public, and for the public objects of each bucket.
     published: Vec<String>,
     /// The number of objects whose lost data comes back.
@@ -66,6 +68,7 @@ impl Preview {
             has_work: !plan.changes.is_empty(),
             same: 0,
             added: 0,
+            deleted: 0,
             published: Vec::new(),
             lost: 0,
             verb: if source.purpose.is_restore() { "restore" } else { "import" },
@@ -100,9 +103,12 @@ impl Preview {
 
     /// Adds a line about something that the transfer will do to a bucket.
     fn add_work(&mut self, bucket: &str, text: String) {
+        self.add_line(format!("~ bucket {bucket}: {text}"));
+    }
+
+    fn add_line(&mut self, line: String) {
         self.has_work = true;
-        self.page = std::mem::replace(&mut self.page, Page::new())
-            .line(format!("~ bucket {bucket}: {text}"));
+        self.page = std::mem::replace(&mut self.page, Page::new()).line(line);
     }
 
     /// Adds the lines about what becomes public in a bucket. `gains` describes the public access
@@ -132,6 +138,10 @@ impl Preview {
 
     /// Adds the lines and notes about the objects of a bucket.
     fn add_objects(&mut self, name: &str, tally: &Tally) {
+        if tally.deleted.count > 0 {
+            self.add_line(format!("- bucket {name}: delete {}", tally.deleted));
+            self.deleted += tally.deleted.count;
+        }
         if tally.copied.count > 0 {
             let objects = format_count(tally.copied.count, "object", "objects");
             let bytes = BinarySize(tally.bytes);
@@ -212,6 +222,9 @@ impl Preview {
         let buckets = format_count(self.buckets, "new bucket", "new buckets");
         let mut text =
             format!("this {}s {keys}, {buckets} and {objects} into {cluster}", self.verb);
+        if self.deleted > 0 {
+            text += &format!(", and deletes {}", format_count(self.deleted, "object", "objects"));
+        }
         if self.lost > 0 {
             text +=
                 &format!(", and heals {}", format_count(self.lost, "lost object", "lost objects"));
@@ -231,6 +244,7 @@ impl Preview {
             "objects": summary.copied,
             "bytes": summary.bytes,
             "updates": summary.updated,
+            "deleted": summary.deleted,
             "healed": summary.healed,
             "published": self.published,
             "writtenMeanwhile": summary.written_meanwhile,
@@ -244,6 +258,10 @@ impl Preview {
         new.omissions.retain(|note| !self.notes.omissions.contains(note));
         new.hints.retain(|note| !self.notes.hints.contains(note));
         let mut page = append_notes(Page::new(), &new);
+        if summary.deleted > 0 {
+            page = page
+                .line(format!("Deleted {}.", format_count(summary.deleted, "object", "objects")));
+        }
         if summary.updated > 0 {
             let updated = format_count(summary.updated, "object", "objects");
             page = page.line(format!("Updated tags, locks or ACLs of {updated}."));
@@ -267,11 +285,12 @@ fn describe_bucket(bucket: &InventoryBucket, tally: &Tally) -> Value {
         "objects": tally.copied.count,
         "bytes": tally.bytes,
         "updates": tally.updated.count,
+        "deleted": tally.deleted.count,
         "healed": tally.healed.count,
         "unchanged": tally.same,
         "excluded": tally.excluded,
         "newerInCluster": tally.newer.count,
-        "onlyInCluster": tally.added.count + tally.orphaned.count,
+        "onlyInCluster": tally.added.count + tally.orphaned.count + tally.deleted.count,
     })
 }
 
@@ -291,6 +310,7 @@ pub struct Summary {
     copied: u64,
     bytes: u64,
     updated: u64,
+    deleted: u64,
     pub healed: u64,
     written_meanwhile: u64,
     failed: u64,
@@ -337,6 +357,7 @@ impl Summary {
         self.copied += tally.copied.count;
         self.bytes += tally.bytes;
         self.updated += tally.updated.count;
+        self.deleted += tally.deleted.count;
         self.written_meanwhile += tally.written_meanwhile;
         self.failed += tally.failed;
         self.failures.extend(tally.failures);

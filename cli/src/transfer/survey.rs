@@ -37,7 +37,7 @@ pub fn survey_buckets(session: &mut Session<'_>) -> Result<Vec<Option<BucketSurv
             // If the temporary key exists, only its permission for this one bucket has failed.
             Err(failure) if session.has_temporary_key() => {
                 let name = session.name_bucket(position);
-                session.plan.notes.report_omission(format!("bucket {name}: {failure}"));
+                session.source.notes.report_omission(format!("bucket {name}: {failure}"));
                 None
             }
             Err(failure) => return Err(failure),

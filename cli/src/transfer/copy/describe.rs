@@ -114,7 +114,7 @@ async fn describe_by_listing(
     let can_wait = match worker.mode {
         SyncMode::Preview => !worker.options.diff,
         SyncMode::Copy => listed.source.len() == 1,
-        SyncMode::Verify | SyncMode::Heal(_) => false,
+        SyncMode::Verify | SyncMode::Delete | SyncMode::Heal(_) => false,
     };
     let describe =
         || VersionInfo { listed: version.clone(), is_provisional: true, ..Default::default() };

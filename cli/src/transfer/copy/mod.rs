@@ -3,7 +3,7 @@
 //! | layer, from the top | modules |
 //! |---|---|
 //! | all keys of a bucket | `walk` |
-//! | one key | `sync`, `describe` and `only_missing` for a transfer, `refill` for lost data; all are steps of a `worker` |
+//! | one key | `sync`, `describe`, `unlisted` and `only_missing` for a transfer, `refill` for lost data; all are steps of a `worker` |
 //! | one version | `object`, `parts`, `content`; all use the connections of a `copier` |
 //! | shared state | `pair`, `tally`, `progress` |
 
@@ -19,5 +19,6 @@ mod refill;
 pub mod settings;
 mod sync;
 pub mod tally;
+mod unlisted;
 pub mod walk;
 mod worker;

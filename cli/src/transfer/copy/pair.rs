@@ -43,6 +43,8 @@ pub enum SyncMode {
     Preview,
     /// Like `Preview`, but also read and compare the contents that both sides have.
     Verify,
+    /// For `mews import --delete`: work only on the keys that the source no longer has.
+    Delete,
     Copy,
     /// Work only on versions whose data the cluster has lost.
     Heal(HealStep),

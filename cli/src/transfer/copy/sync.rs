@@ -15,6 +15,7 @@ use super::{
     object::copy_version,
     only_missing,
     pair::SyncMode,
+    unlisted::count_unlisted_key,
     worker::KeyWorker,
 };
 use crate::transfer::{
@@ -39,10 +40,8 @@ pub async fn sync_key(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Resul
         worker.count_equal_version();
         return Ok(());
     }
-    // A store may list its keys out of order. If it has this key after all, its listing will bring
-    // the key later, and the key is handled then.
     let seems_deleted = listed.source.is_empty() && pair.source.as_store().is_some();
-    if seems_deleted && !worker.look_up_source(&listed.key).await?.is_empty() {
+    if seems_deleted && count_unlisted_key(worker, listed).await? {
         return Ok(());
     }
     let mut listed = listed.clone();
@@ -293,9 +292,9 @@ fn count_public_version(worker: &mut KeyWorker<'_>, key: &str, version: &Version
     }
 }
 
-/// Counts the versions that only the cluster has. A transfer never deletes them. `appends` tells
-/// whether the key gets a new version; without versioning, the new version replaces the current
-/// one, so the current one is not counted.
+/// Counts the versions that only the cluster has, and that stay there. `appends` tells whether the
+/// key gets a new version; without versioning, the new version replaces the current one, so the
+/// current one is not counted.
 fn count_extra_versions(
     worker: &mut KeyWorker<'_>,
     key: &str,

@@ -77,6 +77,8 @@ pub struct Tally {
     pub added: KeySample,
     /// The objects that an earlier import has copied, and that the source has deleted since.
     pub orphaned: KeySample,
+    /// The objects that `mews import --delete` removes.
+    pub deleted: KeySample,
     /// Copies whose ETag differs from that of the source.
     pub new_etags: KeySample,
     /// The objects that stay different from the source, by the reason. No reason contains an object
@@ -129,6 +131,7 @@ impl Tally {
             notes.report_omission(format!(
                 "deleted at the source, only in the cluster, not deleted: {objects}"
             ));
+            notes.hint("--delete removes the keys of which the source has no version left");
         }
         if self.added.count > 0 {
             notes.hint(format!("only in the cluster, not deleted: {}", self.added));

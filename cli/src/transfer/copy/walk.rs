@@ -4,8 +4,8 @@
 //! thread. If one key fails, the walk reports it and goes on. The walk gives up only if a bucket no
 //! longer answers.
 //!
-//! A transfer walks each bucket twice: for the preview, and then to copy. The preview remembers the
-//! keys that differ, so that the second walk need not compare everything again.
+//! A transfer walks each bucket for the preview, and then to delete and to copy. The preview
+//! remembers the keys that differ, so that the later walks need not compare everything again.
 
 use std::cell::{Cell, RefCell};
 
@@ -18,12 +18,13 @@ use super::{
     refill::heal_key,
     sync::sync_key,
     tally::Tally,
+    unlisted::delete_unlisted_key,
     worker::KeyWorker,
 };
 use crate::{
     client::{S3Bucket, S3Connection, S3Request},
     transfer::{
-        model::{options::TransferOptions, version::KeyVersions},
+        model::{census::Census, options::TransferOptions, version::KeyVersions},
         read::{
             comparison::{Comparison, ListingError},
             error::CopyError,
@@ -60,6 +61,8 @@ pub struct BucketDiff {
     pub tally: Tally,
     /// After a preview: all keys that need work or a note. `None` if that list would be incomplete.
     pub pending: Option<Vec<KeyVersions>>,
+    /// `None` unless the walk has listed both sides to their ends.
+    pub census: Option<Census>,
     pub end: WalkEnd,
 }
 
@@ -77,6 +80,7 @@ pub struct BucketWalk<'a> {
 struct WalkState {
     tally: RefCell<Tally>,
     pending: RefCell<Option<Vec<KeyVersions>>>,
+    census: Cell<Option<Census>>,
     /// Anything but `Complete` stops all workers.
     end: Cell<WalkEnd>,
 }
@@ -94,6 +98,7 @@ impl BucketWalk<'_> {
         let mut diff = BucketDiff {
             tally: state.tally.into_inner(),
             pending: state.pending.into_inner(),
+            census: state.census.take(),
             end: state.end.get(),
         };
         if listed.is_err() || diff.end != WalkEnd::Complete {
@@ -151,8 +156,8 @@ impl BucketWalk<'_> {
         let BucketPair { pattern_names, source, records, lists_versions, .. } = self.pair;
         let mut keys = keys.map(Vec::into_iter);
         // `--verify` must not depend on the listings with which the import has compared.
-        let lists_metadata =
-            self.pair.source_features.lists_metadata && self.mode != SyncMode::Verify;
+        let lists_metadata = self.pair.source_features.lists_metadata
+            && matches!(self.mode, SyncMode::Preview | SyncMode::Copy);
         let mut comparison =
             Comparison::new(source, records.as_ref(), *lists_versions, lists_metadata)
                 .map_err(ListingError::Source)?;
@@ -161,7 +166,10 @@ impl BucketWalk<'_> {
                 Some(keys) => keys.next(),
                 None => comparison.next_key_versions().await?,
             };
-            let Some(listed) = next else { return Ok(()) };
+            let Some(listed) = next else {
+                state.census.set(keys.is_none().then(|| comparison.into_census()));
+                return Ok(());
+            };
             if self.options.exclude.excludes_key(pattern_names, &listed.key) {
                 state.tally.borrow_mut().excluded += listed.source.len() as u64;
             } else if sender.send(listed).await.is_err() {
@@ -181,6 +189,7 @@ impl BucketWalk<'_> {
             worker.has_finding = false;
             let result = match mode {
                 SyncMode::Heal(step) => heal_key(&mut worker, &listed, step).await,
+                SyncMode::Delete => delete_unlisted_key(&mut worker, &listed).await,
                 SyncMode::Preview | SyncMode::Verify | SyncMode::Copy => {
                     sync_key(&mut worker, &listed).await
                 }
@@ -255,6 +264,21 @@ impl BucketWalk<'_> {
                 probe_bucket(target).await.map_err(|reason| (WalkEnd::StoreDown, reason))
             }
             None => Ok(()),
+        }
+    }
+}
+
+/// Lists both sides only for their census, without a request for any object.
+pub fn take_census(pair: &BucketPair) -> Result<Census, String> {
+    let BucketPair { source, records, lists_versions, .. } = pair;
+    let mut comparison = Comparison::new(source, records.as_ref(), *lists_versions, false)?;
+    loop {
+        match smol::block_on(comparison.next_key_versions()) {
+            Ok(Some(_)) => {}
+            Ok(None) => return Ok(comparison.into_census()),
+            Err(ListingError::Source(reason) | ListingError::Cluster(reason)) => {
+                return Err(reason);
+            }
         }
     }
 }

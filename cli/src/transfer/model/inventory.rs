@@ -65,6 +65,12 @@ pub struct Inventory {
     pub notes: Notes,
 }
 
+impl Inventory {
+    pub fn find_key(&self, id: &str) -> Option<&InventoryKey> {
+        self.keys.iter().find(|key| key.id == id)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InventoryKey {
     pub id: String,
@@ -153,6 +159,8 @@ pub struct InventoryBucket {
     /// Whether the access key in `object_source` owns the bucket, and so may read its settings.
     pub has_owner_access: bool,
     pub treatment: Treatment,
+    /// Whether an import leaves the bucket out, because `--delete` is unsafe there.
+    pub is_refused: bool,
     /// How public the objects were in the backup; a restore must not make them more public. `None`
     /// for no limit.
     pub audience: Option<Audience>,

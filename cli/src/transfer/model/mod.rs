@@ -3,6 +3,7 @@
 
 pub mod attributes;
 pub mod audience;
+pub mod census;
 pub mod exclusion;
 pub mod glob;
 pub mod grant;

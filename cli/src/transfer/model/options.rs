@@ -38,6 +38,8 @@ pub struct TransferOptions {
     pub verify: bool,
     /// Let the source win wherever the cluster differs.
     pub overwrite: bool,
+    /// For an import: delete the copies of objects that the source no longer has.
+    pub delete: bool,
     pub consent: AccessConsent,
     /// For a restore: limit `overwrite` to objects, so that it replaces no setting.
     pub objects_only: bool,

@@ -10,7 +10,7 @@
 use mews_domain::bucket::mark;
 
 use super::{
-    keys::plan_key,
+    keys::{is_usable, plan_key},
     list::{Destination, TransferPlan},
     policy,
 };
@@ -27,19 +27,32 @@ use crate::{
 /// An import also finishes the policy of each bucket in `source` here, because a policy may only
 /// mention the access keys that are transferred.
 pub fn plan_changes(source: &mut Inventory, target: &Inventory, overwrites: bool) -> TransferPlan {
-    let mut plan = TransferPlan { notes: source.notes.clone(), overwrites, ..Default::default() };
-    let mut usable_keys = Vec::new();
-    for key in &source.keys {
-        let existing = target.keys.iter().find(|existing| existing.id == key.id);
-        if plan_key(&mut plan, key, existing, source.is_complete) {
-            usable_keys.push(key.id.as_str());
-        }
-    }
     if !source.purpose.is_restore() {
+        let usable_keys = list_usable_keys(&source.keys, target);
         for bucket in &mut source.buckets {
             policy::finish_policy(bucket, &usable_keys);
         }
     }
+    plan_with_final_policies(source, target, overwrites)
+}
+
+/// The IDs of those of the source's `keys` that may get permissions in the cluster, `target`.
+fn list_usable_keys<'a>(keys: &'a [InventoryKey], target: &Inventory) -> Vec<&'a str> {
+    let usable = keys.iter().filter(|key| is_usable(key, target.find_key(&key.id)));
+    usable.map(|key| key.id.as_str()).collect()
+}
+
+/// Like [`plan_changes`], for a `source` whose policies that function has finished already.
+pub fn plan_with_final_policies(
+    source: &Inventory,
+    target: &Inventory,
+    overwrites: bool,
+) -> TransferPlan {
+    let mut plan = TransferPlan { notes: source.notes.clone(), overwrites, ..Default::default() };
+    for key in &source.keys {
+        plan_key(&mut plan, key, target.find_key(&key.id), source.is_complete);
+    }
+    let usable_keys = list_usable_keys(&source.keys, target);
     for bucket in &source.buckets {
         plan.notes.append(format_args!("bucket {}", bucket.name()), &bucket.notes);
         let position = find_target_bucket(bucket, target);
@@ -55,7 +68,7 @@ pub fn plan_changes(source: &mut Inventory, target: &Inventory, overwrites: bool
             Some(position) if bucket.treatment == Treatment::ObjectsOnly => {
                 Destination::Existing(position)
             }
-            _ if !planner.plan_bucket() => Destination::Nowhere,
+            _ if bucket.is_refused || !planner.plan_bucket() => Destination::Nowhere,
             Some(position) => Destination::Existing(position),
             None => Destination::New,
         };
@@ -272,7 +285,7 @@ impl<'a> BucketPlanner<'a> {
         let name = self.bucket.name();
         for grant in &existing.grants {
             let id = &grant.key;
-            let in_cluster = self.target.keys.iter().find(|key| key.id == *id);
+            let in_cluster = self.target.find_key(id);
             let is_harmless = |key: &InventoryKey| {
                 key.disabled_reason.is_some() || key.name == TEMPORARY_KEY_NAME
             };

@@ -52,15 +52,19 @@ fn judge_key(key: &InventoryKey, existing: Option<&InventoryKey>) -> KeyVerdict 
     }
 }
 
-/// Plans the transfer of one key, and returns whether the key may get permissions. `existing` is
-/// the cluster's key with the same ID. `knows_expiry` tells whether the source shows when keys
-/// expire.
+/// Whether a key may get permissions. `existing` is the cluster's key with the same ID.
+pub fn is_usable(key: &InventoryKey, existing: Option<&InventoryKey>) -> bool {
+    judge_key(key, existing) == KeyVerdict::Transfer
+}
+
+/// Plans the transfer of one key. `existing` is the cluster's key with the same ID. `knows_expiry`
+/// tells whether the source shows when keys expire.
 pub fn plan_key(
     plan: &mut TransferPlan,
     key: &InventoryKey,
     existing: Option<&InventoryKey>,
     knows_expiry: bool,
-) -> bool {
+) {
     let subject = format!("key {} ({})", key.id, key.name);
     match judge_key(key, existing) {
         KeyVerdict::Transfer => {
@@ -70,7 +74,6 @@ pub fn plan_key(
             }
             plan_existence(plan, key, existing, knows_expiry);
             plan_rights(plan, key, existing);
-            return true;
         }
         KeyVerdict::OtherSecret => plan.notes.report_omission(format!(
             "{subject}: the cluster has a key with this ID and another secret, which stays as it is"
@@ -91,7 +94,6 @@ pub fn plan_key(
             plan.notes.report_omission(format!("{subject}: not imported: {rule}"))
         }
     }
-    false
 }
 
 /// Plans to create a key that the cluster lacks, or to give an `existing` one the source's expiry.

@@ -51,6 +51,14 @@ impl<'a> SourceReader<'a> {
         }
     }
 
+    /// Asks a store for the current object of a key, whatever its listings say. `None` for a
+    /// folder.
+    pub async fn probe_key(&mut self, key: &str) -> Result<Option<HttpResponse>, String> {
+        let Self::Store(bucket, connection, _) = self else { return Ok(None) };
+        let head = connection.send(bucket, &S3Request::object("HEAD", key)).await?;
+        if head.is_transient() { Err(head.error_text()) } else { Ok(Some(head)) }
+    }
+
     /// Reads the metadata, the tags, the lock and the ACL of a listed version.
     pub async fn inspect_version(
         &mut self,

@@ -10,8 +10,9 @@ use mews_admin_api::{
     call::Call,
 };
 use mews_base::date;
+use mews_s3::object::meta::IMPORT_HEADER;
 
-use super::listing::ListedKey;
+use super::{inspect::format_origin, listing::ListedKey};
 use crate::{
     client::{HttpResponse, S3Bucket, S3Connection, uri_encode},
     transfer::model::version::ListedVersion,
@@ -31,6 +32,9 @@ pub struct RecordListing<'a> {
     entries: VecDeque<(String, Option<ObjectRecord>)>,
     /// The further parameters for the next page; `None` after the last page.
     next_query: Option<String>,
+    /// The first key so far with a version that has a damaged record, or no mark of an import. It
+    /// covers older versions even in a listing of current objects.
+    pub client_write: Option<String>,
 }
 
 impl<'a> RecordListing<'a> {
@@ -48,6 +52,7 @@ impl<'a> RecordListing<'a> {
             base_query,
             entries: VecDeque::new(),
             next_query: Some(String::new()),
+            client_write: None,
         }
     }
 
@@ -104,11 +109,27 @@ impl<'a> RecordListing<'a> {
             let damaged = page.damaged.into_iter().map(|key| (key, None));
             let mut entries: Vec<_> = sound.chain(damaged).collect();
             entries.sort_by(|(one, _), (other, _)| one.cmp(other));
+            if self.client_write.is_none() {
+                let written =
+                    entries.iter().find(|(_, record)| may_be_from_client(record.as_ref()));
+                self.client_write = written.map(|(key, _)| key.clone());
+            }
             self.entries = entries.into();
             self.next_query = page.next.map(|next| format!("&after={}", uri_encode(&next, false)));
         }
         Ok(())
     }
+}
+
+/// The ETag of the original, if an import has written this version under its present key.
+pub fn find_origin(record: &ObjectRecord) -> Option<&[u8]> {
+    let mark = record.headers.get(IMPORT_HEADER)?.as_bytes();
+    mark.strip_prefix(format_origin(&record.key, "").as_bytes())
+}
+
+/// Whether a version may have data that no import has written. `None` is a damaged record.
+pub fn may_be_from_client(record: Option<&ObjectRecord>) -> bool {
+    record.is_none_or(|record| !record.delete_marker && find_origin(record).is_none())
 }
 
 fn parse_page(response: HttpResponse) -> Result<ListObjectRecordsResponse, String> {
@@ -204,5 +225,19 @@ mod tests {
     #[test]
     fn listing_of_current_objects_omits_older_versions_and_deleted_keys() {
         assert_eq!(list_keys(false), ["a2", "c?", "d?", "e1"]);
+    }
+
+    #[test]
+    fn only_delete_markers_and_versions_with_the_mark_of_their_key_are_not_from_a_client() {
+        let judge = |is_marker: bool, marked_key: Option<&str>| {
+            let mut record =
+                json!({ "key": "a", "deleteMarker": is_marker, "modified": "", "size": 0 });
+            if let Some(key) = marked_key {
+                record["headers"][IMPORT_HEADER] = json!(format_origin(key, "etag"));
+            }
+            may_be_from_client(Some(&serde_json::from_value(record).unwrap()))
+        };
+        assert!(!judge(true, None) && !judge(false, Some("a")));
+        assert!(judge(false, None) && judge(false, Some("b")) && may_be_from_client(None));
     }
 }

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Sends a request with these `x-amz-` fields, which are in order. It must succeed.
-fn send_with(daemon: &Daemon, line: &str, fields: &[(&str, &str)], body: &str) -> Response {
+pub fn send_with(daemon: &Daemon, line: &str, fields: &[(&str, &str)], body: &str) -> Response {
     let (method, key) = line.split_once(' ').expect("a method and a key");
     let target = signed::presign_target(daemon, method, key, fields);
     let fields: String =
@@ -30,22 +30,22 @@ fn send_with(daemon: &Daemon, line: &str, fields: &[(&str, &str)], body: &str) -
     response
 }
 
-fn read_text(daemon: &Daemon, key: &str) -> String {
+pub fn read_text(daemon: &Daemon, key: &str) -> String {
     String::from_utf8(signed::get(daemon, key).body).expect("text")
 }
 
 /// The texts of all elements with this name.
-fn list_elements(document: &str, name: &str) -> Vec<String> {
+pub fn list_elements(document: &str, name: &str) -> Vec<String> {
     let read = |rest: &str| rest.split('<').next().map(str::to_owned);
     document.split(&format!("<{name}>")).skip(1).filter_map(read).collect()
 }
 
-fn start_empty() -> ImportPair {
+pub fn start_empty() -> ImportPair {
     let binary = programs::mewsd();
     ImportPair { source: Daemon::start(&binary), target: Daemon::start(&binary) }
 }
 
-fn enable_versioning(daemon: &Daemon) {
+pub fn enable_versioning(daemon: &Daemon) {
     let document = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     send_with(daemon, "PUT ?versioning=", &[], document);
 }

@@ -26,6 +26,8 @@ pub struct MockObject {
     pub etag: Option<String>,
     /// The status of each read, unless it is 0.
     pub refusal: u16,
+    /// Whether listings omit it.
+    pub is_hidden: bool,
     /// One tag, as `KEY=VALUE`. Only MinIO's listing shows it.
     pub tag: Option<&'static str>,
 }
@@ -95,7 +97,8 @@ impl MockBucket {
                 self.lists_details.then(|| object.format_details(query.contains("metadata=true")));
             format!("<Contents><Key>{key}</Key>{}</Contents>", details.unwrap_or_default())
         };
-        let entries: String = self.objects.iter().map(format_entry).collect();
+        let entries: String =
+            self.objects.iter().filter(|(_, object)| !object.is_hidden).map(format_entry).collect();
         format!("<ListBucketResult>{entries}</ListBucketResult>")
     }
 
@@ -206,6 +209,10 @@ impl MockImport {
 
     pub fn put_object(&self, key: &str, object: MockObject) {
         self.lock_bucket().objects.insert(key.to_owned(), object);
+    }
+
+    pub fn delete_object(&self, key: &str) {
+        self.lock_bucket().objects.remove(key).expect("an object");
     }
 
     pub fn put_setting(&self, query: &'static str, document: &str) {
