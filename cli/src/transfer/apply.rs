@@ -4,8 +4,9 @@
 //! 2. For each bucket, write its settings, and only then its permissions and public access. So a
 //!    `Deny` in its policy is in force before anybody can use the bucket.
 //! 3. With `--delete`, delete objects in all buckets. Then copy the objects of each bucket, and
-//!    write the settings that would have hindered the copy.
-//! 4. For a restore, set the quotas and the creators, whose quotas apply too. They come last,
+//!    write the settings that would have hindered the copy. An import lifts a bucket's quota
+//!    during its copy.
+//! 4. Set the quotas, and for a restore the creators, whose quotas apply too. They come last,
 //!    because a bucket may have exceeded its quota.
 //!
 //! In step 1, a restore gives its buckets *marks*, aliases that tell the cluster and a repeated
@@ -55,6 +56,8 @@ struct ReadyBucket {
     pending: Option<Vec<KeyVersions>>,
     /// Whether the preview has announced deletions.
     has_deletions: bool,
+    /// Whether the bucket's quota is lifted during the copy.
+    lifts_quota: bool,
     /// After step 3: whether a repetition would find nothing more to copy.
     has_all_objects: bool,
 }
@@ -101,9 +104,8 @@ pub fn apply_plan(
             }
         }
     }
-    let filled = fill_buckets(session, ready, &progress, &mut summary);
-    applier
-        .apply_each(session.plan.changes.iter().filter(|change| is_last_change(session, change)));
+    let filled = fill_buckets(session, ready, &progress, &mut applier, &mut summary);
+    applier.apply_each(session.plan.changes.iter().filter(|change| is_last_change(change)));
     for mut bucket in filled {
         // A missing bucket has no mark, so only the marks of the others keep it in the backup.
         bucket.has_all_objects &= !lacks_bucket;
@@ -118,10 +120,9 @@ pub fn apply_plan(
     summary
 }
 
-/// Whether a change must wait until the objects are copied. That holds for the quotas of a restore.
-fn is_last_change(session: &Session<'_>, change: &Change) -> bool {
-    session.source.purpose.is_restore()
-        && matches!(change, Change::Quotas { .. } | Change::KeyQuotas { .. })
+/// Whether a change must wait until the objects are copied.
+fn is_last_change(change: &Change) -> bool {
+    matches!(change, Change::Quotas { .. } | Change::KeyQuotas { .. })
 }
 
 /// Step 1: applies all changes that give no access to a bucket, and need not wait for the objects.
@@ -147,7 +148,7 @@ fn create_keys_and_buckets(session: &Session<'_>, applier: &mut ChangeApplier<'_
     // restore is recognised by its buckets' treatment, which is "unfinished" for each new one.
     let marks_new_buckets = session.source.buckets.iter().any(|it| it.treatment.is_unfinished());
     for change in &session.plan.changes {
-        if change.find_opened_bucket().is_some() || is_last_change(session, change) {
+        if change.find_opened_bucket().is_some() || is_last_change(change) {
             continue;
         }
         if marks_new_buckets {
@@ -199,7 +200,9 @@ fn configure_bucket(
     // The preview's list of differing keys holds only if the bucket behaves as the preview has
     // assumed.
     let pending = survey.objects.pending.filter(|_| survey.settings.features == settings.features);
-    let has_deletions = survey.objects.tally.deleted.count > 0;
+    let tally = &survey.objects.tally;
+    let has_deletions = tally.deleted.count > 0;
+    let lifts_quota = session.lifts_quota(position) && (tally.copied.count > 0 || tally.failed > 0);
     Ok(ReadyBucket {
         position,
         id,
@@ -207,6 +210,7 @@ fn configure_bucket(
         settings,
         pending,
         has_deletions,
+        lifts_quota,
         has_all_objects: false,
     })
 }
@@ -268,12 +272,24 @@ fn fill_buckets(
     session: &Session<'_>,
     ready: Vec<ReadyBucket>,
     progress: &Progress,
+    applier: &mut ChangeApplier<'_>,
     summary: &mut Summary,
 ) -> Vec<ReadyBucket> {
     let mut filled = Vec::new();
     for mut bucket in ready {
         let name = session.name_bucket(bucket.position);
+        let mut set_quotas = |(max_size, max_objects)| {
+            let change = Change::Quotas { bucket: name.clone(), max_size, max_objects };
+            applier.apply_each([change].iter());
+        };
+        // Outdated copies still count, and the source itself may be above its quota.
+        if bucket.lifts_quota {
+            set_quotas((None, None));
+        }
         let diff = copy_objects(session, &mut bucket, progress);
+        if bucket.lifts_quota {
+            set_quotas(session.source.buckets[bucket.position].quotas());
+        }
         bucket.has_all_objects = !diff.tally.needs_repeat();
         summary.add_tally(&name, diff.tally);
         match diff.end {

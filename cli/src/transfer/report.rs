@@ -83,6 +83,12 @@ impl Preview {
             if let Some(review) = session.reviews.get(position) {
                 preview.add_publications(&name, &review.gains, tally);
             }
+            if tally.copied.count > 0 && session.lifts_quota(position) {
+                preview.notes.hint(format!(
+                    "bucket {name}: its quota is lifted during the copy. If you interrupt the \
+                     import, the next one sets it again"
+                ));
+            }
             if tally.copied.count > 0 && bucket.find_setting(VERSIONING).is_some() {
                 preview.notes.hint("copies have other version IDs than at the source");
             }

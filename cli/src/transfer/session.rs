@@ -122,6 +122,16 @@ impl<'a> Session<'a> {
         self.plan.destinations[position].find_bucket(&self.target)
     }
 
+    /// Whether an import lifts the quota of the cluster's bucket while it copies. It does so only
+    /// if the bucket is to have the source's quota afterwards, which a repetition could set again.
+    pub(super) fn lifts_quota(&self, position: usize) -> bool {
+        let present = self.find_target_bucket(position).map_or_default(InventoryBucket::quotas);
+        !self.source.purpose.is_restore()
+            && self.source.is_complete
+            && present != (None, None)
+            && (self.plan.overwrites || present == self.source.buckets[position].quotas())
+    }
+
     /// Gets S3 access to the cluster's bucket with the ID `id`, which receives the source's bucket
     /// at `position`. A restore uses the admin token. An import allows its temporary key to use the
     /// bucket.

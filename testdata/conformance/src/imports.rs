@@ -4,6 +4,7 @@ mod deletions;
 mod differences;
 mod mock;
 mod odd_source;
+mod quotas;
 mod requests;
 
 use std::{

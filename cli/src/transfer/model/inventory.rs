@@ -216,6 +216,11 @@ impl InventoryBucket {
         matches!(self.object_source, Some(ObjectSource::Files(_)))
     }
 
+    /// The maximum number of bytes, and of objects.
+    pub fn quotas(&self) -> (Option<u64>, Option<u64>) {
+        (self.max_size, self.max_objects)
+    }
+
     /// Whether the bucket has objects, or may have some because their number is unknown.
     pub fn may_have_objects(&self) -> bool {
         self.objects != Some(0)

@@ -215,8 +215,11 @@ impl<'a> BucketPlanner<'a> {
     }
 
     /// Plans the quotas and the public prefixes. In a bucket that is in use, a quota could stop the
-    /// clients' writes, and a prefix could publish their objects, so both need `--overwrite`. A
-    /// restore needs consent for a prefix instead, and `--overwrite` only to replace another one.
+    /// clients' writes, and a prefix could publish their objects, so both need `--overwrite`. There
+    /// are two exceptions:
+    ///
+    /// * An import adds a missing quota, which an interrupted import may have lifted.
+    /// * A restore needs consent for a prefix instead, and `--overwrite` only to replace another one.
     fn plan_limits(&mut self) {
         let InventoryBucket { max_size, max_objects, .. } = *self.bucket;
         let name = self.bucket.name();
@@ -225,10 +228,11 @@ impl<'a> BucketPlanner<'a> {
             true => self.plan.plan_overwrite(change),
             false => self.plan.changes.push(change),
         };
-        let present_quotas =
-            self.existing.map(|existing| (existing.max_size, existing.max_objects));
-        if present_quotas.unwrap_or_default() != (max_size, max_objects) {
-            plan_change(Change::Quotas { bucket: name.clone(), max_size, max_objects }, is_in_use);
+        let present_quotas = self.existing.map_or_default(InventoryBucket::quotas);
+        if present_quotas != (max_size, max_objects) {
+            let is_addition = present_quotas == (None, None) && !self.source.purpose.is_restore();
+            let change = Change::Quotas { bucket: name.clone(), max_size, max_objects };
+            plan_change(change, is_in_use && !is_addition);
         }
         let prefixes = self.bucket.public_prefixes.clone();
         let present = self.existing.and_then(|existing| existing.public_prefixes.clone());

@@ -10,7 +10,9 @@ use std::{
 };
 
 use mews_core::domain::digest;
+use serde_json::Value;
 
+use super::parse_summary;
 use crate::{
     daemon::{ACCESS_KEY, BUCKET, Daemon, SECRET_KEY},
     programs,
@@ -79,6 +81,8 @@ pub struct MockBucket {
     pub answers: BTreeMap<&'static str, (u16, String, String)>,
     /// Whether a listing has more than the keys.
     lists_details: bool,
+    /// Requests that begin with this text get no answer.
+    pub stalled_request: Option<&'static str>,
     /// The method and the target of each request so far.
     requests: Vec<String>,
 }
@@ -148,6 +152,9 @@ fn serve_connection(mut stream: TcpStream, bucket: &Mutex<MockBucket>) {
         }
         let mut locked = bucket.lock().expect("no panic");
         locked.requests.extend(head.split(" HTTP/").next().map(str::to_owned));
+        if locked.stalled_request.is_some_and(|request| head.starts_with(request)) {
+            continue;
+        }
         let (status, fields, body) = locked.answer_request(&head);
         drop(locked);
         let len = body.len();
@@ -234,12 +241,27 @@ impl MockImport {
     }
 
     pub fn run_minio_import(&self, args: &[&str]) -> Output {
+        self.build_minio_import(args).output().expect("it runs")
+    }
+
+    pub fn build_minio_import(&self, args: &[&str]) -> Command {
         let key = ["--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY, "--import-key"];
-        self.import_from("minio", &[&key, args].concat())
+        self.build_import("minio", &[&key, args].concat())
+    }
+
+    pub fn import_from(&self, kind: &str, args: &[&str]) -> Output {
+        self.build_import(kind, args).output().expect("it runs")
+    }
+
+    /// Runs a command at the target, and returns its result.
+    pub fn run_at_target(&self, args: &[&str]) -> Value {
+        let mut command = Command::new(programs::mews());
+        command.env_clear().arg("--dir").arg(self.target.dir()).arg("--json").args(args);
+        parse_summary(&command.output().expect("it runs"))
     }
 
     /// Without `--endpoint`: the directory must lead to the S3 port.
-    pub fn import_from(&self, kind: &str, args: &[&str]) -> Output {
+    fn build_import(&self, kind: &str, args: &[&str]) -> Command {
         let mut command = Command::new(programs::mews());
         command.env_clear().envs([
             ("AWS_ACCESS_KEY_ID", "temporary"),
@@ -249,7 +271,7 @@ impl MockImport {
         ]);
         command.arg("--dir").arg(self.target.dir()).args(["--json", "import", kind]);
         command.arg(format!("http://{}", self.source)).args(args);
-        command.output().expect("it runs")
+        command
     }
 }
 
