@@ -27,11 +27,12 @@ use super::{
     store::{Credentials, add_own_key, list_buckets, skip_bucket},
 };
 use crate::{
-    admin::value::{as_list, object_fields, to_text},
+    admin::value::{as_list, format_time, object_fields, to_text},
     client::{S3Connection, S3Request, S3Store, uri_encode, wall_clock},
     failure::Failure,
     transfer::{
         model::{
+            census::KeyCount,
             grant::Grant,
             inventory::{Inventory, InventoryBucket, InventoryKey, KeyStatement},
             notes::Notes,
@@ -59,6 +60,7 @@ pub fn read_source(args: Minio, options: &TransferOptions) -> Result<Inventory, 
             Err(reason) => skip_bucket(&mut inventory, &store, name, &reason)?,
         }
     }
+    add_key_counts(&store, &mut inventory);
     match fetch_iam_export(&store) {
         Ok(users) => {
             for bucket in &mut inventory.buckets {
@@ -217,6 +219,29 @@ fn fetch_quota(store: &S3Store, bucket: &str) -> Result<Option<u64>, MinioError>
     let answer = call_admin_api(store, "get-bucket-quota", &query)?;
     let quota = parse_json(&answer)?;
     Ok(["size", "quota"].iter().find_map(|name| quota[name].as_u64().filter(|bytes| *bytes > 0)))
+}
+
+/// Gives each bucket MinIO's own count of its keys, and names the buckets that have none.
+fn add_key_counts(store: &S3Store, inventory: &mut Inventory) {
+    let usage = call_admin_api(store, "datausageinfo", "").and_then(|answer| parse_json(&answer));
+    let reason =
+        usage.as_ref().map_or_else(MinioError::to_string, |_| "not counted yet".to_owned());
+    let usage = usage.unwrap_or_default();
+    let time = format_time(usage["lastUpdate"].as_str().unwrap_or_default());
+    let mut uncounted = Vec::new();
+    for bucket in &mut inventory.buckets {
+        match usage["bucketsUsageInfo"][bucket.name()]["objectsCount"].as_u64() {
+            Some(keys) => bucket.key_count = Some(KeyCount { keys, time: time.clone() }),
+            None => uncounted.push(bucket.name()),
+        }
+    }
+    if !uncounted.is_empty() {
+        inventory.notes.hint(format!(
+            "MinIO gives no count of the keys in {} ({reason}), so keys that it does not list go \
+             unnoticed",
+            uncounted.join(", ")
+        ));
+    }
 }
 
 /// Downloads and unpacks the export of all users, groups and policies.

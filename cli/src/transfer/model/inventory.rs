@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::{
     audience::Audience,
+    census::KeyCount,
     exclusion::BucketName,
     grant::{Grant, Permissions},
     notes::Notes,
@@ -154,6 +155,8 @@ pub struct InventoryBucket {
     pub features: ObjectFeatures,
     /// The number of objects, if the store tells it.
     pub objects: Option<u64>,
+    /// A count that does not come from the store's listing, and so can show gaps in it.
+    pub key_count: Option<KeyCount>,
     /// Where to read the objects. `None` if no access key may read them.
     pub object_source: Option<ObjectSource>,
     /// Whether the access key in `object_source` owns the bucket, and so may read its settings.

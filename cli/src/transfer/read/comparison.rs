@@ -89,6 +89,7 @@ impl<'a> Comparison<'a> {
     /// The next key of either side, with its versions on both sides. `None` after the last key.
     pub async fn next_key_versions(&mut self) -> Result<Option<KeyVersions>, ListingError> {
         let Some(listed) = self.pair_next_key().await? else { return Ok(None) };
+        self.census.source_keys += u64::from(!listed.source.is_empty());
         let has_copy = |original| listed.target.iter().any(|copy| has_content_of(copy, original));
         if !self.census.has_common_object {
             self.census.has_common_object = listed.source.iter().any(has_copy);

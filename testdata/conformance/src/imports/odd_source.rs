@@ -168,3 +168,28 @@ fn server_settings_of_minio_become_bucket_settings() {
     run();
     assert!(read("?cors=").contains("Origin>*") && read("?cors=").contains(">ETag<"));
 }
+
+#[test]
+fn surplus_in_the_count_of_minio_fails_only_the_verification() {
+    let import = MockImport::start_minio();
+    for key in ["cat.jpg", "excluded"] {
+        import.put_object(key, MockObject::with_parts(&["content"]));
+    }
+    let run = |mode| import.run_minio_import(&[mode, "--exclude", "*/excluded"]);
+    let set_count = |keys: u64| {
+        let usage = serde_json::json!({
+            "lastUpdate": "2026-05-01T10:00:00.5Z",
+            "bucketsUsageInfo": { BUCKET: { "objectsCount": keys } },
+        });
+        import.put_answer("GET /minio/admin/v3/datausageinfo", "", &usage.to_string());
+    };
+    for mode in ["--yes", "--verify"] {
+        assert!(parse_summary(&run(mode))["notes"].to_string().contains("gives no count"));
+    }
+    set_count(2);
+    assert!(!parse_summary(&run("--verify"))["notes"].to_string().contains("MinIO"));
+    set_count(3);
+    let surplus = "lists 2 of the 3 keys that it counted at 2026-05-01T10:00:00Z";
+    assert!(parse_summary(&run("--yes"))["notes"].to_string().contains(surplus));
+    assert_omitted(&parse_incomplete(&run("--verify")), &[surplus]);
+}
