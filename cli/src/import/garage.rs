@@ -2,7 +2,8 @@
 //!
 //! Both have the same Admin API, and the same permissions: read, write and owner. But some of these
 //! permissions allow more in Mews than in Garage. For such a key, this module adds statements to
-//! the bucket's policy, so that the key can do no more than before.
+//! the bucket's policy, so that the key can do no more than before. The permission to create
+//! buckets cannot be limited in that way, and is withheld.
 
 use std::rc::Rc;
 
@@ -30,7 +31,7 @@ use crate::{
             statement::ARN_PREFIX,
         },
         read::{
-            admin::{UnreadableItem, fetch_readable, parse_listed_bucket},
+            admin::{AdminResponses, UnreadableItem, fetch_readable, parse_listed_bucket},
             settings::read_from_source,
         },
     },
@@ -75,6 +76,7 @@ pub fn read_source(args: Garage, options: &TransferOptions) -> Result<Inventory,
     })?;
     let (answers, failures) = fetch_readable(&client)?;
     let mut inventory = answers.to_inventory(&store);
+    withhold_bucket_creation(&mut inventory, &answers);
     let mut names: Vec<_> =
         inventory.buckets.iter().flat_map(InventoryBucket::list_names).collect();
     let without_secret = answers.keys.iter().filter(|key| key["secretAccessKey"].is_null());
@@ -117,6 +119,20 @@ pub fn read_source(args: Garage, options: &TransferOptions) -> Result<Inventory,
 /// Whether an answer to `GetBucketInfo` comes from Garage. Only Mews has the field `publicRead`.
 fn is_garage(info: &Value) -> bool {
     info["publicRead"].is_null()
+}
+
+/// Unless the `answers` come from Mews, takes the permission to create buckets from all keys. In
+/// Garage, a key's new bucket gets a local alias. In Mews, it gets a global one, which is also the
+/// host name of its website.
+pub fn withhold_bucket_creation(inventory: &mut Inventory, answers: &AdminResponses) {
+    // A store may have no bucket. Only Mews has quotas for keys.
+    let is_mews = answers.buckets.iter().any(|info| !is_garage(info))
+        || answers.keys.iter().any(|key| key["quotas"].is_object());
+    if !is_mews {
+        for key in &mut inventory.keys {
+            key.creates_local_buckets = std::mem::take(&mut key.creates_buckets);
+        }
+    }
 }
 
 /// Reads the settings of a bucket, and limits its access where Mews would allow more than the

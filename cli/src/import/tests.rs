@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::minio::IamExport;
+use super::{garage::withhold_bucket_creation, minio::IamExport};
 use crate::{
     admin::change::Dialect,
     client::S3Store,
@@ -16,12 +16,16 @@ use crate::{
     },
 };
 
-fn garage_inventory() -> Inventory {
+fn read_garage_answers() -> AdminResponses {
     let read = |text: &str| serde_json::from_str::<Vec<Value>>(text).expect("a recorded answer");
     let keys = read(include_str!("../../../testdata/import/garage/keys.json"));
     let buckets = read(include_str!("../../../testdata/import/garage/buckets.json"));
+    AdminResponses { keys, buckets }
+}
+
+fn garage_inventory() -> Inventory {
     let store = S3Store::resolve("http://127.0.0.1:3900", "garage").expect("an address");
-    AdminResponses { keys, buckets }.to_inventory(&store)
+    read_garage_answers().to_inventory(&store)
 }
 
 fn planned_lines(plan: &TransferPlan) -> Vec<String> {
@@ -64,6 +68,23 @@ fn empty_cluster_gets_all_garage_keys_and_buckets() {
     assert!(readable.eq([true, true, true, true, false]), "nobody may read the last one");
     let websites = source.buckets.iter().filter(|bucket| !bucket.settings.is_empty());
     assert!(websites.map(InventoryBucket::name).eq(["data3"]));
+}
+
+#[test]
+fn permission_of_garage_to_create_buckets_is_withheld_but_not_taken_back() {
+    let plan_into = |target: &Inventory, answers: &AdminResponses| {
+        let mut source = garage_inventory();
+        withhold_bucket_creation(&mut source, answers);
+        let plan = plan_changes(&mut source, target, true);
+        (planned_lines(&plan).join("\n").contains("create buckets"), plan.notes.omissions)
+    };
+    let mut answers = read_garage_answers();
+    let (is_changed, omissions) = plan_into(&Inventory::default(), &answers);
+    assert!(!is_changed && omissions[0].ends_with("mews key allow GK-app --create-bucket"));
+    assert_eq!(plan_into(&garage_inventory(), &answers), (false, vec![]));
+    // In another cluster of Mews, the permission has the same meaning.
+    answers.keys[0]["quotas"] = serde_json::json!({});
+    assert_eq!(plan_into(&Inventory::default(), &answers), (true, vec![]));
 }
 
 #[test]

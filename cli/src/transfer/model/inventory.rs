@@ -78,6 +78,9 @@ pub struct InventoryKey {
     pub name: String,
     pub secret: String,
     pub creates_buckets: bool,
+    /// Whether the key may create buckets only under local aliases, as in Garage. Mews has no such
+    /// permission.
+    pub creates_local_buckets: bool,
     /// The key's maximum number of bytes, and of objects.
     pub quotas: (Option<u64>, Option<u64>),
     /// The time at which the key expires, in ISO 8601.

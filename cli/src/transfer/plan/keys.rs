@@ -4,7 +4,7 @@
 //! replaced, and a key that is disabled or expired at the source does not become usable in the
 //! cluster.
 
-use mews_base::date;
+use mews_base::{date, shell::quote};
 
 use super::list::TransferPlan;
 use crate::{admin::change::Change, client::wall_clock, transfer::model::inventory::InventoryKey};
@@ -134,6 +134,16 @@ fn plan_rights(plan: &mut TransferPlan, key: &InventoryKey, existing: Option<&In
     let change = Change::CreateBucket { key: key.id.clone(), allow: key.creates_buckets };
     match (key.creates_buckets, existing.is_some_and(|existing| existing.creates_buckets)) {
         (true, false) => plan.changes.push(change),
+        // The operator has given the permission that the import withholds.
+        (false, true) if key.creates_local_buckets => {}
+        (false, false) if key.creates_local_buckets => plan.notes.report_omission(format!(
+            "key {} ({}): it may not create buckets, because in Mews it could serve a website \
+             under any unused host name. Revoke that permission in Garage, or give it: mews key \
+             allow {} --create-bucket",
+            key.id,
+            key.name,
+            quote(&key.id)
+        )),
         (false, true) => plan.plan_overwrite(change),
         (true, true) | (false, false) => {}
     }
