@@ -5,6 +5,7 @@
 
 mod args;
 mod garage;
+mod leading_slash;
 mod minio;
 mod minio_defaults;
 mod s3;

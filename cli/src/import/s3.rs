@@ -5,6 +5,7 @@
 
 use super::{
     args::S3,
+    leading_slash::deny_leading_slashes,
     minio_defaults::apply_defaults,
     store::{Credentials, add_own_key, list_buckets, send_get, skip_bucket},
 };
@@ -64,6 +65,7 @@ fn read_bucket(key: &Credentials, s3_bucket: S3Bucket) -> Result<Option<Inventor
     read_from_source(&mut bucket, &s3_bucket, &list_imported_kinds())?;
     if listed.header("server") == Some("MinIO") {
         apply_defaults(&mut bucket, &s3_bucket, &serde_json::Value::Null);
+        deny_leading_slashes(&mut bucket);
     }
     // A setting that could not be read may be what keeps the public out.
     if !bucket.knows_restrictions() {

@@ -1,5 +1,6 @@
 //! `mews import`: from one daemon into another, interrupted and resumed.
 
+mod access;
 mod deletions;
 mod differences;
 mod mock;

@@ -23,6 +23,7 @@ use statement::Sender;
 
 use super::{
     args::Minio,
+    leading_slash::deny_leading_slashes,
     minio_defaults::apply_defaults,
     store::{Credentials, add_own_key, list_buckets, skip_bucket},
 };
@@ -83,6 +84,7 @@ pub fn read_source(args: Minio, options: &TransferOptions) -> Result<Inventory, 
             inventory.notes.report_omission(format!("{what}: {error}{advice}"));
         }
     }
+    inventory.buckets.iter_mut().for_each(deny_leading_slashes);
     // The IAM export has all users except root. So if the import's own access key is missing from
     // the inventory, it is usually that of root, which only `--import-key` imports.
     if !inventory.keys.iter().any(|each| each.id == key.id) {
