@@ -158,7 +158,8 @@ impl Inspector<'_> {
         info: &mut VersionInfo,
         head: &HttpResponse,
     ) -> Result<(), String> {
-        info.attributes.retention = self.read_retention(info, head).await?;
+        let (retention, has_event_hold) = self.read_retention(info, head).await?;
+        info.attributes.retention = retention;
         info.attributes.has_legal_hold = match head.header("x-amz-object-lock-legal-hold") {
             None if self.features.hides_locks => {
                 let is_on =
@@ -167,6 +168,11 @@ impl Inspector<'_> {
             }
             status => status == Some("ON"),
         };
+        // An event hold protects a version until somebody releases it, whatever its retention says.
+        if has_event_hold {
+            info.attributes.has_legal_hold = true;
+            info.losses.push("with a legal hold in place of its event hold".to_owned());
+        }
         if self.features.has_acls
             && let Some((canned, is_exact)) =
                 self.read_document(info, ("ACL", "acl"), parse_acl).await?
@@ -179,29 +185,33 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// The retention of a version. It comes from `head`, the answer to a HEAD request, if possible,
-    /// and otherwise from a request of its own.
+    /// The retention of a version, and whether it has an event hold of AWS. Both come from `head`,
+    /// the answer to a HEAD request, if possible, and otherwise from a request of their own.
     async fn read_retention(
         &mut self,
         info: &mut VersionInfo,
         head: &HttpResponse,
-    ) -> Result<Option<Retention>, String> {
+    ) -> Result<(Option<Retention>, bool), String> {
         let now = wall_clock();
+        let has_event_hold = head.header("x-amz-object-lock-event-hold") == Some("ON");
         let until = head.header("x-amz-object-lock-retain-until-date");
         let stated = head.header("x-amz-object-lock-mode").zip(until);
         match stated.map(|(mode, until)| Retention::parse(mode, until, now)) {
-            Some(Ok(retention)) => return Ok(retention),
-            None if !self.features.hides_locks => return Ok(None),
+            Some(Ok(retention)) => return Ok((retention, has_event_hold)),
+            None if !self.features.hides_locks => return Ok((None, has_event_hold)),
             Some(Err(_)) | None => {}
         }
         let parse = |document: &str| {
             let root = Element::parse_any(document)?;
-            match (root.find_text("Mode"), root.find_text("RetainUntilDate")) {
-                (Some(mode), Some(until)) => Retention::parse(mode, until, now),
-                _ => Ok(None),
-            }
+            let retention = match (root.find_text("Mode"), root.find_text("RetainUntilDate")) {
+                (Some(mode), Some(until)) => Retention::parse(mode, until, now)?,
+                _ => None,
+            };
+            Ok((retention, root.find_text("EventHold") == Some("ON")))
         };
-        Ok(self.read_document(info, ("retention", "retention"), parse).await?.flatten())
+        let document = self.read_document(info, ("retention", "retention"), parse).await?;
+        let (retention, is_held_in_document) = document.unwrap_or_default();
+        Ok((retention, has_event_hold || is_held_in_document))
     }
 }
 

@@ -189,6 +189,8 @@ fn convert_setting(
         convert_lifecycle(&mut root, notes);
     } else if kind == VERSIONING {
         convert_versioning(&mut root, notes);
+    } else if kind == OBJECT_LOCK {
+        remove_default_event_hold(&mut root, notes);
     }
     if root.children.is_empty() {
         return Ok(None);
@@ -205,6 +207,20 @@ fn convert_versioning(root: &mut Element, notes: &mut Notes) {
         }
         is_on && child.name == "Status"
     });
+}
+
+/// Removes AWS's default event hold from an object lock configuration. Mews would refuse the whole
+/// configuration, and the copies could then get no lock at all.
+fn remove_default_event_hold(root: &mut Element, notes: &mut Notes) {
+    for rule in root.children.iter_mut().filter(|child| child.name == "Rule") {
+        for retention in &mut rule.children {
+            if retention.children.extract_if(.., |it| it.name == "DefaultEventHold").count() > 0 {
+                notes.report_omission("object lock: its default event hold is not imported");
+            }
+        }
+        rule.children.retain(|it| it.find("Days").or_else(|| it.find("Years")).is_some());
+    }
+    root.children.retain(|child| child.name != "Rule" || !child.children.is_empty());
 }
 
 /// Builds an encryption configuration with the two things that Mews supports: encryption by
@@ -333,5 +349,20 @@ mod tests {
         let site = website_from_config(&json!({ "indexDocument": "a&b", "errorDocument": null }));
         assert!(site.is_some_and(|site| site.contains("<Suffix>a&amp;b</Suffix>")));
         assert_eq!(website_from_config(&Value::Null), None);
+    }
+
+    #[test]
+    fn default_event_hold_costs_neither_the_object_lock_nor_its_default_retention() {
+        for period in ["<Days>3</Days>", ""] {
+            let document = format!(
+                "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+                 <DefaultRetention><Mode>COMPLIANCE</Mode>{period}\
+                 <DefaultEventHold><Years>1</Years></DefaultEventHold></DefaultRetention></Rule>\
+                 </ObjectLockConfiguration>"
+            );
+            let (converted, omissions) = convert_document(OBJECT_LOCK, &document);
+            assert!(converted.contains("Enabled") && converted.contains(period), "{converted}");
+            assert_eq!(omissions, ["object lock: its default event hold is not imported"]);
+        }
     }
 }

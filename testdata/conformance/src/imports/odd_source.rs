@@ -193,3 +193,34 @@ fn surplus_in_the_count_of_minio_fails_only_the_verification() {
     assert!(parse_summary(&run("--yes"))["notes"].to_string().contains(surplus));
     assert_omitted(&parse_incomplete(&run("--verify")), &[surplus]);
 }
+
+#[test]
+fn event_hold_becomes_a_legal_hold_whether_a_header_or_a_document_shows_it() {
+    let import = MockImport::start();
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    import.put_setting("versioning=", enabled);
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+                </ObjectLockConfiguration>";
+    import.put_setting("object-lock=", lock);
+    let etag = MockObject::with_parts(&["x"]).etag();
+    let fields = format!("etag: \"{etag}\"\r\n");
+    let held = format!(
+        "{fields}x-amz-object-lock-mode: GOVERNANCE\r\nx-amz-object-lock-event-hold: ON\r\n\
+         x-amz-object-lock-retain-until-date: 2100-01-01T00:00:00Z\r\n"
+    );
+    import.put_answer("GET /conformance/header?versionId=1", &held, "x");
+    import.put_answer("GET /conformance/document?versionId=1", &fields, "x");
+    let retention = "<Retention><Mode>GOVERNANCE</Mode><EventHold>ON</EventHold></Retention>";
+    import.put_answer("GET /conformance/document?retention=", "", retention);
+    let keys = ["document", "header"];
+    let list =
+        keys.map(|key| format!("<Version><Key>{key}</Key><VersionId>1</VersionId></Version>"));
+    let list = format!("<ListVersionsResult>{}</ListVersionsResult>", list.concat());
+    import.put_answer("GET /conformance?versions=", "", &list);
+    let summary = parse_incomplete(&import.run_import(&["--yes"]));
+    assert_omitted(&summary, &["in place of its event hold: 2 objects"]);
+    for key in keys {
+        let copy = signed::get(&import.target, key);
+        assert_eq!(copy.header("x-amz-object-lock-legal-hold"), Some("ON"), "{key}");
+    }
+}
