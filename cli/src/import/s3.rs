@@ -19,7 +19,6 @@ use crate::{
             setting::list_imported_kinds,
             source::ObjectSource,
         },
-        plan::policy::remove_partly_public_website,
         read::settings::read_from_source,
     },
 };
@@ -71,7 +70,8 @@ fn read_bucket(key: &Credentials, s3_bucket: S3Bucket) -> Result<Option<Inventor
     if !bucket.knows_restrictions() {
         bucket.close_public_access();
     }
-    remove_partly_public_website(&mut bucket);
+    // On AWS, a website serves only public objects.
+    bucket.has_limited_website = true;
     bucket.object_source = Some(ObjectSource::Store(s3_bucket.into()));
     bucket.has_owner_access = true;
     Ok(Some(bucket))

@@ -6,6 +6,7 @@
 use std::{cell::RefCell, collections::BTreeMap};
 
 use mews_admin_api::{api::BucketRecord, call};
+use serde_json::Value;
 
 use super::{
     copy::pair::BucketPair,
@@ -32,6 +33,9 @@ use crate::{
     client::{S3Bucket, S3Store},
     failure::Failure,
 };
+
+/// The level of a cluster from which all its nodes let a policy limit a website.
+const LIMITED_WEBSITES_LEVEL: u64 = 11;
 
 pub struct Session<'a> {
     /// The Admin API of the cluster.
@@ -67,7 +71,11 @@ impl<'a> Session<'a> {
     ) -> Result<Self, Failure> {
         select_buckets(&mut source, &target, &options);
         fetch_secrets(client, &source, &mut target)?;
-        let can_encrypt = has_encryption_key(client);
+        // A token need not have the scope for the status. Both answers are safe without it.
+        let status = client.call(call::GetClusterStatus, &[]).map_or_default(Value::from);
+        let can_encrypt = has_encryption_key(&status);
+        target.limits_websites =
+            status["level"]["current"].as_u64() >= Some(LIMITED_WEBSITES_LEVEL);
         for bucket in &mut source.buckets {
             note_obstacles(bucket, can_encrypt);
         }
@@ -225,12 +233,10 @@ fn select_buckets(source: &mut Inventory, target: &Inventory, options: &Transfer
 /// Whether the cluster may have an encryption key for SSE-S3. The answer is no only if the status
 /// shows that all nodes lack one. A wrong yes is safe, because the cluster then refuses each
 /// encrypted copy.
-fn has_encryption_key(client: &Client) -> bool {
-    let status = client.call(call::GetClusterStatus, &[]).map_or_default(serde_json::Value::from);
+fn has_encryption_key(status: &Value) -> bool {
     let nodes = as_list(&status["nodes"]);
-    let lacks_key = |node: &serde_json::Value| {
-        node["encryptionKeys"]["configured"].as_array().is_some_and(Vec::is_empty)
-    };
+    let lacks_key =
+        |node: &Value| node["encryptionKeys"]["configured"].as_array().is_some_and(Vec::is_empty);
     nodes.is_empty() || !nodes.iter().all(lacks_key)
 }
 

@@ -60,6 +60,8 @@ pub struct Inventory {
     /// Whether the inventory has all access keys, permissions and quotas. The S3 API alone shows
     /// none of them, and what is merely unknown must not be revoked in the cluster.
     pub is_complete: bool,
+    /// For the cluster: whether all nodes let a policy limit a website to some objects.
+    pub limits_websites: bool,
     pub purpose: Purpose,
     /// Set if objects are copied from a backup. Only such a restore marks its buckets.
     pub scope: Option<RestoreScope>,
@@ -144,6 +146,8 @@ pub struct InventoryBucket {
     /// The prefixes of `mews bucket public`. An empty list publishes all objects, and `None` none.
     pub public_prefixes: Option<Vec<String>>,
     pub settings: Vec<Setting>,
+    /// Whether a website at an import's source serves only the objects that are public anyway.
+    pub has_limited_website: bool,
     /// Only a backup tells it.
     pub creator: Option<BucketCreator>,
     /// The settings that could not be read, or are not transferred. The cluster keeps its own ones.

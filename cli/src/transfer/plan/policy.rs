@@ -12,16 +12,19 @@
 
 use std::collections::BTreeMap;
 
-use mews_domain::{digest, policy::PolicyError};
+use mews_base::shell::quote;
+use mews_domain::{
+    digest,
+    policy::{BucketPolicy, PolicyError},
+};
 use mews_s3::bucket::document::{POLICY_SIZE_MAX, check_policy};
 use serde_json::{Value, json};
 
 use crate::transfer::model::{
-    glob,
     inventory::{InventoryBucket, KeyStatement},
     parsed::Website,
     setting::{POLICY, WEBSITE},
-    statement::{ARN_PREFIX, is_for_everybody, list_texts, parse_statements},
+    statement::{list_texts, parse_statements},
 };
 
 /// Followed by the ID of an access key, this text is the principal that stands for that access key
@@ -228,28 +231,33 @@ fn close_bucket(bucket: &mut InventoryBucket, reason: &str) {
     bucket.withhold_all_grants();
 }
 
-/// Drops the website of a bucket whose policy does not publish all objects. On AWS, a website shows
-/// only the public objects. In Mews, it shows all objects that the policy does not deny.
-pub fn remove_partly_public_website(bucket: &mut InventoryBucket) {
+/// Drops a website that would serve more objects in the cluster than at the source. The bucket must
+/// have its final policy. `limits_websites` tells whether the cluster lets a policy limit a
+/// website.
+pub fn remove_revealing_website(bucket: &mut InventoryBucket, limits_websites: bool) {
     let shows_objects = bucket.parse_setting::<Website>().is_some_and(|site| !site.redirects_all);
-    let name = bucket.name();
-    let all_objects = format!("{ARN_PREFIX}{name}/*");
-    let publishes_all = |statement: &Value| {
-        let covers_reading = |action: &String| glob::matches(action, "s3:GetObject");
-        statement["Effect"] == "Allow"
-            && statement["Condition"].is_null()
-            && is_for_everybody(statement)
-            && list_texts(&statement["Action"]).iter().any(covers_reading)
-            && list_texts(&statement["Resource"]).contains(&all_objects)
-    };
-    let statements = parse_statements(bucket.find_setting(POLICY).unwrap_or_default());
-    if shows_objects && !statements.iter().any(publishes_all) {
-        bucket.replace_setting(WEBSITE, None);
-        bucket.notes.report_omission(format!(
-            "website: not imported, because it would publish all objects, and the policy does \
-             not. To publish them: mews bucket website {name} --allow"
-        ));
+    if !shows_objects || !bucket.has_limited_website {
+        return;
     }
+    let policy = bucket.find_setting(POLICY).and_then(|it| BucketPolicy::parse(it, |_| true).ok());
+    let advice = match policy {
+        Some(policy) if policy.publishes_all_objects() => return,
+        Some(policy) if policy.publishes_objects() && limits_websites => return,
+        Some(policy) if policy.publishes_objects() => {
+            "To limit it, upgrade all nodes, and repeat the command with --overwrite and a token \
+             that may read the status"
+                .to_owned()
+        }
+        // Without an `Allow` for everybody, a website of Mews serves all objects.
+        Some(_) | None => {
+            format!("To publish them: mews bucket website {} --allow", quote(&bucket.name()))
+        }
+    };
+    bucket.replace_setting(WEBSITE, None);
+    bucket.notes.report_omission(format!(
+        "website: not imported, because it would publish all objects, and the policy does not. \
+         {advice}"
+    ));
 }
 
 /// Removes each principal of a statement that is neither everybody nor one of these access keys,
@@ -275,7 +283,10 @@ fn remove_unknown_principals(statement: &mut Value, keys: &[&str]) -> Vec<String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transfer::model::grant::{Grant, Permissions};
+    use crate::transfer::model::{
+        grant::{Grant, Permissions},
+        statement::ARN_PREFIX,
+    };
 
     fn bucket_with_policy(statements: Value) -> InventoryBucket {
         let aliases = vec!["old".to_owned()];
@@ -293,12 +304,23 @@ mod tests {
     }
 
     #[test]
-    fn website_is_imported_only_if_all_objects_are_public() {
-        for (keys, is_imported) in [("*", true), ("site/*", false)] {
-            let mut bucket = bucket_with_policy(read_statement("Allow", json!("*"), keys));
-            remove_partly_public_website(&mut bucket);
-            assert_eq!(bucket.find_setting(WEBSITE).is_some(), is_imported, "{keys}");
-            assert_eq!(bucket.notes.omissions.is_empty(), is_imported, "{keys}");
+    fn limited_website_is_imported_only_if_it_serves_no_further_objects() {
+        let public = |keys| read_statement("Allow", json!("*"), keys);
+        let mut unsupported = public("site/*");
+        unsupported["Condition"] = json!({ "StringEquals": { "aws:Colour": "red" } });
+        for (statement, limits_websites, is_imported) in [
+            (public("*"), false, true),
+            (public("site/*"), false, false),
+            (public("site/*"), true, true),
+            (read_statement("Deny", json!("*"), "private/*"), true, false),
+            (unsupported, true, false),
+        ] {
+            let mut bucket = bucket_with_policy(statement.clone());
+            bucket.has_limited_website = true;
+            finish_policy(&mut bucket, &[]);
+            remove_revealing_website(&mut bucket, limits_websites);
+            assert_eq!(bucket.find_setting(WEBSITE).is_some(), is_imported, "{statement}");
+            assert_eq!(bucket.notes.omissions.is_empty(), is_imported, "{statement}");
         }
     }
 

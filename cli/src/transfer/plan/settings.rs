@@ -97,7 +97,7 @@ pub fn plan_settings(
             plan.features.note_setting(kind, present);
         }
     }
-    // The cluster refuses to remove a policy while it limits a website, so that goes first.
+    // The cluster refuses to remove a policy that limits a website, so the website goes first.
     plan.writes.sort_by_key(|write| *write != (WEBSITE, None));
     plan
 }
@@ -355,16 +355,6 @@ mod tests {
     }
 
     #[test]
-    fn website_is_removed_before_its_policy() {
-        let policy = r#"{"Statement": {"Effect": "Allow"}}"#;
-        let existing = to_settings(&[(POLICY, policy), (WEBSITE, "site")]);
-        let transfer = TransferPlan { overwrites: true, ..TransferPlan::default() };
-        let source = build_restored_bucket(Treatment::Compare);
-        let plan = plan_settings(&source, &existing, true, &transfer);
-        assert_eq!(plan.list_changes(), ["no website", "no policy"]);
-    }
-
-    #[test]
     fn website_is_not_restored_without_the_policy_that_limits_it() {
         let build_policy = |objects: &str| {
             let statement = serde_json::json!({
@@ -424,6 +414,12 @@ mod tests {
         let kept = plan_for(&[], &[(WEBSITE, "<a/>")], false);
         assert!(kept.writes.is_empty() && kept.notes.omissions.len() == 1, "{kept:?}");
         assert_eq!(plan_for(&[], &[(WEBSITE, "<a/>")], true).writes, [(WEBSITE, None)]);
+    }
+
+    #[test]
+    fn website_is_removed_before_the_policy_that_limits_it() {
+        let plan = plan_for(&[], &[(POLICY, "{}"), (WEBSITE, "<a/>")], true);
+        assert_eq!(plan.writes, [(WEBSITE, None), (POLICY, None)]);
     }
 
     #[test]

@@ -57,7 +57,7 @@ fn object_with_kms_stays_encrypted_and_verify_reads_its_content() {
 }
 
 #[test]
-fn website_with_private_objects_is_not_published() {
+fn website_is_imported_only_with_a_policy_that_limits_it() {
     let import = MockImport::start();
     let index = "<IndexDocument><Suffix>index.html</Suffix></IndexDocument>";
     import
@@ -65,10 +65,13 @@ fn website_with_private_objects_is_not_published() {
     let policy = serde_json::json!({ "Statement": [{
         "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": format!("arn:aws:s3:::{BUCKET}/site/*"),
     }] });
-    import.put_setting("policy=", &policy.to_string());
     assert_omitted(&parse_incomplete(&import.run_import(&["--yes"])), &["website: not imported"]);
     assert_eq!(signed::get(&import.target, "?website=").status, 404);
-    assert_eq!(signed::get(&import.target, "?policy=").status, 200);
+    import.put_setting("policy=", &policy.to_string());
+    parse_summary(&import.run_import(&["--yes"]));
+    for setting in ["?website=", "?policy="] {
+        assert_eq!(signed::get(&import.target, setting).status, 200, "{setting}");
+    }
 }
 
 #[test]
