@@ -92,6 +92,7 @@ pub fn plan_settings(
             plan.note_withheld(&setting);
             plan.features.note_setting(kind, present);
         } else if plan.decide_write(&setting, may_write) {
+            plan.note_dropped_denials(&setting);
             plan.schedule_write(kind, wanted, source.is_from_files());
         } else {
             plan.features.note_setting(kind, present);
@@ -248,6 +249,17 @@ impl SettingsPlan {
                 "policy: not restored, so its Deny is not in force. Set the policy before you \
                  give any access",
             );
+        }
+    }
+
+    /// Names each `Deny` that the cluster loses when its policy is replaced. Such a statement may
+    /// limit a permission or a public prefix that stays.
+    fn note_dropped_denials(&mut self, setting: &SettingPair<'_>) {
+        let SettingPair { kind: POLICY, wanted, present: Some(present), .. } = *setting else {
+            return;
+        };
+        for denial in statement::list_dropped_denials(present, wanted.unwrap_or_default()) {
+            self.notes.hint(format!("policy: this Deny is removed or narrowed: {denial}"));
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{mock::MockImport, parse_summary};
+use super::{mock::MockImport, parse_incomplete, parse_summary};
 use crate::{
     daemon::{BUCKET, Daemon},
     signed,
@@ -40,4 +40,22 @@ fn leading_slash_does_not_escape_a_denied_folder_of_minio() {
         assert_eq!(signed::put(&import.target, key, b"content").status, 200);
         assert_eq!(read_anonymously(&import.target, key), status, "{key}");
     }
+}
+
+#[test]
+fn deny_that_a_generated_policy_loses_is_named_in_advance() {
+    let import = MockImport::start_minio();
+    let set_denials = |folders: &[&str]| {
+        let mut statements = vec![build_statement("Allow", "*")];
+        statements.extend(folders.iter().map(|keys| build_statement("Deny", keys)));
+        import.put_setting("policy=", &build_policy(&statements));
+    };
+    set_denials(&["private/*"]);
+    parse_summary(&import.run_minio_import(&["--yes"]));
+    set_denials(&["private/*", "drafts/*"]);
+    let notes = parse_summary(&import.run_minio_import(&["--yes"]))["notes"].to_string();
+    assert!(!notes.contains("Deny is removed"), "{notes}");
+    set_denials(&["private/*"]);
+    let notes = parse_incomplete(&import.run_minio_import(&["--diff"]))["notes"].to_string();
+    assert!(notes.contains("Deny is removed") && notes.contains("drafts/*"), "{notes}");
 }
