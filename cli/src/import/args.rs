@@ -33,7 +33,7 @@ pub struct ImportArgs {
     pub source: Source,
 }
 
-#[derive(FromArgs, ArgsInfo, Debug)]
+#[derive(FromArgs, ArgsInfo, Clone, Debug)]
 #[argh(subcommand)]
 pub enum Source {
     Garage(Garage),
@@ -67,7 +67,7 @@ pub fn check_usage(options: &TransferOptions) -> Result<(), Failure> {
 /// have. A macro is needed, because `argh` cannot include one struct of arguments in another.
 macro_rules! source {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $field:ident: $type:ident $(<$inner:ident>)?,)* }) => {
-        #[derive(FromArgs, ArgsInfo, Debug)]
+        #[derive(FromArgs, ArgsInfo, Clone, Debug)]
         $(#[$about])*
         pub struct $name {
             $($(#[$doc])* pub $field: $type $(<$inner>)?,)*
@@ -100,6 +100,10 @@ macro_rules! source {
             /// clients have written to
             #[argh(switch)]
             pub delete: bool,
+            /// also add permissions, aliases and public access to buckets that clients have written
+            /// to in the cluster, where they may have been withdrawn on purpose
+            #[argh(switch)]
+            pub allow_access: bool,
             /// do not verify objects against the source's ETags; for stores whose ETags are not MD5
             /// checksums
             #[argh(switch)]
@@ -121,7 +125,10 @@ macro_rules! source {
                     diff: self.diff,
                     overwrite: self.overwrite,
                     delete: self.delete,
-                    consent: AccessConsent::default(),
+                    consent: match self.allow_access {
+                        true => AccessConsent::Given,
+                        false => AccessConsent::Missing,
+                    },
                     objects_only: false,
                     only_missing: false,
                     ignore_etags: self.ignore_etags,

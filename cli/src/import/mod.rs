@@ -20,13 +20,46 @@ use crate::{
     admin::{Client, Output},
     client::{DEFAULT_REGION, S3Store},
     failure::Failure,
-    transfer::{self, Session, model::inventory::Purpose, read::cluster::fetch_inventory},
+    transfer::{
+        self, Session,
+        model::{
+            inventory::Purpose,
+            options::{AccessConsent, TransferOptions},
+        },
+        read::cluster::fetch_inventory,
+    },
 };
 
 /// `mews import`.
+///
+/// If the plan withholds access, and a user at a terminal consents to it, the import is planned
+/// anew with `--allow-access`.
 pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
-    let options = args.source.to_options();
+    let mut options = args.source.to_options();
     args::check_usage(&options)?;
+    let mut session = plan_import(&client, args.source.clone(), options.clone())?;
+    let mut findings = transfer::compare_stores(&mut session);
+    if findings.as_ref().is_ok_and(|findings| transfer::ask_for_consent(&session, findings)) {
+        session.close()?;
+        options.consent = AccessConsent::Given;
+        session = plan_import(&client, args.source, options)?;
+        findings = transfer::compare_stores(&mut session);
+    }
+    let output = findings.and_then(|findings| transfer::carry_out(&mut session, findings));
+    // The temporary access key of the import must be deleted even if the import has failed.
+    let closed = session.close();
+    let output = output?;
+    closed?;
+    Ok(output)
+}
+
+/// Reads the source and the cluster, and plans the changes to access keys and buckets. Changes
+/// nothing.
+fn plan_import(
+    client: &Client,
+    source: Source,
+    options: TransferOptions,
+) -> Result<Session<'_>, Failure> {
     let endpoint = match &options.endpoint {
         Some(endpoint) => endpoint.clone(),
         None => client.find_s3_endpoint()?,
@@ -34,18 +67,11 @@ pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
     // `cluster` is only an address, without an access key. The transfer adds an access key for each
     // bucket that it opens.
     let cluster = S3Store::resolve(&endpoint, DEFAULT_REGION)?;
-    let source = match args.source {
+    let source = match source {
         Source::Garage(args) => garage::read_source(args, &options)?,
         Source::Minio(args) => minio::read_source(args, &options)?,
         Source::S3(args) => s3::read_source(args, &options)?,
     };
-    let target = fetch_inventory(&client, Purpose::Import)?;
-    let mut session = Session::new(&client, cluster, source, target, options)?;
-    let output = transfer::compare_stores(&mut session)
-        .and_then(|findings| transfer::carry_out(&mut session, findings));
-    // The temporary access key of the import must be deleted even if the import has failed.
-    let closed = session.close();
-    let output = output?;
-    closed?;
-    Ok(output)
+    let target = fetch_inventory(client, Purpose::Import)?;
+    Session::new(client, cluster, source, target, options)
 }

@@ -5,12 +5,7 @@
 //! access returns unasked only after the loss of a whole store, as the backup saw it last.
 
 use super::args::RestoreArgs;
-use crate::{
-    admin::confirm::{ask_yes_or_no, can_ask},
-    page::Page,
-    terminal,
-    transfer::model::options::AccessConsent,
-};
+use crate::transfer::model::options::AccessConsent;
 
 /// How the restored run of a backup relates to the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -33,18 +28,6 @@ pub fn find_consent(args: &RestoreArgs, origin: Option<RunOrigin>) -> AccessCons
     } else {
         AccessConsent::Missing
     }
-}
-
-/// Shows the `withheld` access to a user at a terminal, and returns whether the user consents to
-/// it. With `--yes`, the command asks no question, so the answer is no.
-pub fn ask_for_consent(args: &RestoreArgs, withheld: &[String]) -> bool {
-    if withheld.is_empty() || args.yes || args.diff || !args.wants_access() || !can_ask() {
-        return false;
-    }
-    let heading = "The restore can give access that the cluster does not give now:";
-    let lines = withheld.iter().map(|access| format!("  {access}"));
-    terminal::print_to_stderr(&Page::new().line(heading).lines(lines));
-    ask_yes_or_no("Restore this access, too?")
 }
 
 #[cfg(test)]

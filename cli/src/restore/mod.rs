@@ -71,14 +71,13 @@ pub fn restore_for_fix(
 
 /// `mews restore`.
 ///
-/// If the plan withholds access, a user at a terminal is asked about it separately, because one
-/// line about a stolen key is easily overlooked in the whole plan. After a yes, the restore is
-/// planned anew with `--allow-access`.
+/// If the plan withholds access, and a user at a terminal consents to it, the restore is planned
+/// anew with `--allow-access`.
 pub fn run_restore(client: Client, mut args: RestoreArgs) -> Result<Output, Failure> {
     args.check_usage()?;
     let mut session = plan_restore(&client, &args, false)?;
     let mut findings = transfer::compare_stores(&mut session)?;
-    if consent::ask_for_consent(&args, findings.list_withheld_access()) {
+    if args.wants_access() && transfer::ask_for_consent(&session, &findings) {
         args.allow_access = true;
         session = plan_restore(&client, &args, false)?;
         findings = transfer::compare_stores(&mut session)?;

@@ -35,8 +35,13 @@ pub use session::Session;
 use survey::BucketSurvey;
 
 use crate::{
-    admin::{Output, confirm::require_confirmation},
+    admin::{
+        Output,
+        confirm::{ask_yes_or_no, can_ask, require_confirmation},
+    },
     failure::Failure,
+    page::Page,
+    terminal,
 };
 
 /// The result of comparing the source with the cluster.
@@ -47,22 +52,39 @@ pub struct Findings {
     preview: Preview,
 }
 
-impl Findings {
-    /// The access that the transfer withholds for lack of consent, such as "allow key K to write".
-    pub fn list_withheld_access(&self) -> &[String] {
-        &self.preview.notes.withheld
-    }
-}
-
 /// Compares the settings and objects of all buckets. It changes none of them.
 pub fn compare_stores(session: &mut Session<'_>) -> Result<Findings, Failure> {
     let mut surveys = survey::survey_buckets(session)?;
     if !session.source.purpose.is_restore() {
-        revision::revise_import(session, &mut surveys);
+        revision::revise_import(session, &mut surveys)?;
     }
     let lost = heal::survey_losses(session, &mut surveys);
     let preview = Preview::new(session, &surveys);
     Ok(Findings { surveys, lost, preview })
+}
+
+/// Shows a user at a terminal the access that the transfer withholds, and returns whether the user
+/// consents to it. The question is separate, because one line about a stolen key is easily
+/// overlooked in the whole plan. With `--yes`, the command asks no question, so the answer is no.
+pub fn ask_for_consent(session: &Session<'_>, findings: &Findings) -> bool {
+    let withheld = &findings.preview.notes.withheld;
+    let options = &session.options;
+    if withheld.is_empty() || options.yes || options.diff || options.verify || !can_ask() {
+        return false;
+    }
+    let (heading, question) = match session.source.purpose.is_restore() {
+        true => (
+            "The restore can give access that the cluster does not give now:",
+            "Restore this access, too?",
+        ),
+        false => (
+            "The import can give further access to buckets that clients already use:",
+            "Import this access, too?",
+        ),
+    };
+    let lines = withheld.iter().map(|access| format!("  {access}"));
+    terminal::print_to_stderr(&Page::new().line(heading).lines(lines));
+    ask_yes_or_no(question)
 }
 
 /// Shows what the comparison has found, asks for a confirmation, and carries the transfer out. With

@@ -2,17 +2,29 @@
 
 use super::{
     model::{census::Census, inventory::InventoryBucket},
-    plan::{changes::plan_with_final_policies, deletion::find_refusal},
+    plan::{access::review_import, changes::plan_with_final_policies, deletion::find_refusal},
     session::Session,
-    survey::BucketSurvey,
+    survey::{BucketSurvey, repeat_survey},
 };
+use crate::failure::Failure;
 
 /// `surveys` has the comparison of each bucket of the source. That of a refused bucket is removed.
-pub fn revise_import(session: &mut Session<'_>, surveys: &mut [Option<BucketSurvey>]) {
-    for (bucket, slot) in session.source.buckets.iter_mut().zip(&mut *surveys) {
+pub fn revise_import(
+    session: &mut Session<'_>,
+    surveys: &mut [Option<BucketSurvey>],
+) -> Result<(), Failure> {
+    for (position, slot) in surveys.iter_mut().enumerate() {
         let Some(BucketSurvey { objects, .. }) = slot else { continue };
-        if let Some(census) = &objects.census {
-            note_hidden_keys(bucket, census, session.options.verify);
+        let has_objects =
+            session.find_target_bucket(position).is_some_and(InventoryBucket::may_have_objects);
+        let bucket = &mut session.source.buckets[position];
+        match &objects.census {
+            Some(census) => {
+                bucket.has_client_writes = census.client_write.is_some();
+                note_hidden_keys(bucket, census, session.options.verify);
+            }
+            // Without complete listings, any object may be from a client.
+            None => bucket.has_client_writes = has_objects,
         }
         // A refused bucket gets no copies either. With those of a wrong source, it would have
         // objects in common, and a repetition of the command would delete all others.
@@ -31,6 +43,35 @@ pub fn revise_import(session: &mut Session<'_>, surveys: &mut [Option<BucketSurv
     session.plan =
         plan_with_final_policies(&session.source, &session.target, session.plan.overwrites);
     session.plan.consent = session.options.consent;
+    session.reviews = review_import(&mut session.plan, &session.source, &session.target);
+    for (position, slot) in surveys.iter_mut().enumerate() {
+        if let Some(survey) = slot
+            && session.source.buckets[position].has_client_writes
+        {
+            revise_survey(session, position, survey)?;
+        }
+    }
+    Ok(())
+}
+
+/// Adapts the `survey` of a bucket to the finding that its access needs consent. The objects are
+/// compared again only if that can change the result.
+fn revise_survey(
+    session: &mut Session<'_>,
+    position: usize,
+    survey: &mut BucketSurvey,
+) -> Result<(), Failure> {
+    let existing = session.find_target_bucket(position).map_or(&[][..], |it| &it.settings);
+    let settings = session.plan_settings(position, existing);
+    let tally = &survey.objects.tally;
+    let may_change_acls = session.source.buckets[position].features.has_acls
+        && (tally.copied.count > 0 || tally.updated.count > 0 || !tally.omitted.is_empty());
+    if may_change_acls || settings.features != survey.settings.features {
+        *survey = repeat_survey(session, position)?;
+    } else {
+        survey.settings = settings;
+    }
+    Ok(())
 }
 
 /// Notes that MinIO counts more keys than it lists. That count lags behind deletions, so a surplus

@@ -50,7 +50,7 @@ pub struct Session<'a> {
     pub(super) target: Inventory,
     pub(super) options: TransferOptions,
     pub(super) plan: TransferPlan,
-    /// For a restore: how public the objects of each bucket may become. Empty for an import.
+    /// How public the objects of each bucket may become. Empty until an import is revised.
     pub(super) reviews: Vec<AccessReview>,
     /// Whether the cluster has an encryption key for SSE-S3.
     can_encrypt: bool,
@@ -212,6 +212,7 @@ impl<'a> Session<'a> {
             target_features,
             is_unfinished: bucket.treatment.is_unfinished(),
             can_encrypt: self.can_encrypt,
+            has_client_writes: bucket.has_client_writes,
             access_review: self.reviews.get(position).cloned().unwrap_or_default(),
         })
     }

@@ -46,6 +46,13 @@ pub fn survey_buckets(session: &mut Session<'_>) -> Result<Vec<Option<BucketSurv
     Ok(surveys)
 }
 
+/// Compares one bucket again, because the plan for it has changed.
+pub fn repeat_survey(session: &mut Session<'_>, position: usize) -> Result<BucketSurvey, Failure> {
+    let target = open_contents(session, position)?;
+    // The first surveys may have used up the memory for differing keys.
+    survey_bucket(session, position, target, &Progress::new("compared ", None), &Cell::new(0))
+}
+
 /// Opens the cluster's bucket that receives the source's bucket at `position`. Returns `None` if
 /// the bucket is new, or if the comparison needs only its records.
 fn open_contents(session: &mut Session<'_>, position: usize) -> Result<Option<S3Bucket>, Failure> {

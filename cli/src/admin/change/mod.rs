@@ -120,11 +120,16 @@ impl Change {
         }
     }
 
+    /// The bucket that it changes, unless it creates that bucket.
+    pub fn find_bucket(&self) -> Option<&String> {
+        self.list_dependencies().1
+    }
+
     /// The bucket to which it gives access. It has to wait for the bucket's policy.
     pub fn find_opened_bucket(&self) -> Option<&String> {
         let opens = matches!(self, Self::Allow(_) | Self::Public { prefixes: Some(_), .. })
             || matches!(self, Self::Website { site: Some(_), .. });
-        self.list_dependencies().1.filter(|_| opens)
+        self.find_bucket().filter(|_| opens)
     }
 
     pub fn to_json(&self, dialect: Dialect) -> Value {

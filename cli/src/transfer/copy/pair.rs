@@ -32,7 +32,9 @@ pub struct BucketPair {
     pub is_unfinished: bool,
     /// Whether the cluster has an encryption key for SSE-S3.
     pub can_encrypt: bool,
-    /// How public a restore may make the objects.
+    /// For an import: whether clients may have written to the cluster's bucket.
+    pub has_client_writes: bool,
+    /// How public the transfer may make the objects.
     pub access_review: AccessReview,
 }
 

@@ -24,7 +24,7 @@ use crate::transfer::{
         version::{KeyVersions, ListedVersion, VersionInfo},
     },
     plan::{
-        attributes::{AttributePlan, plan_updates, widens_acl},
+        attributes::{AttributePlan, AttributeUpdate, plan_updates, widens_acl},
         versions::{Conflict, VersionMatch, find_conflict, match_versions},
     },
     read::error::CopyError,
@@ -250,8 +250,8 @@ async fn append_versions(
     Ok(())
 }
 
-/// Makes a version private before it is copied, if the bucket would refuse its ACL, or if a restore
-/// must not give that access. `target` has the versions of the key in the cluster.
+/// Makes a version private before it is copied, if the bucket would refuse its ACL, or if that
+/// access lacks consent. `target` has the versions of the key in the cluster.
 fn remove_forbidden_acl(
     worker: &mut KeyWorker<'_>,
     key: &str,
@@ -365,7 +365,17 @@ async fn sync_copy(
         is_as_source = wanted == source.attributes;
         plan = plan_updates(&wanted, &copy.attributes, true);
     } else if pair.source_features.has_attributes && !source.lacks_attributes {
-        plan = plan_updates(&source.attributes, &copy.attributes, worker.options.overwrite);
+        let mut wanted = source.attributes.clone();
+        // As in a restore, a wider ACL then depends on consent alone, and not on `--overwrite`.
+        let needs_consent = pair.has_client_writes && widens_acl(&wanted, &copy.attributes);
+        if needs_consent {
+            wanted.acl = copy.attributes.acl;
+        }
+        plan = plan_updates(&wanted, &copy.attributes, worker.options.overwrite);
+        is_as_source = !needs_consent || admit_acl(worker, key, false);
+        if needs_consent && is_as_source {
+            plan.updates.push(AttributeUpdate::set_acl(&source.attributes));
+        }
     }
     if plan.stays_different {
         let reason = "with more tags or locks in the cluster, or another ACL; see --overwrite";

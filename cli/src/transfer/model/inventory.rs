@@ -171,6 +171,9 @@ pub struct InventoryBucket {
     pub treatment: Treatment,
     /// Whether an import leaves the bucket out, because `--delete` is unsafe there.
     pub is_refused: bool,
+    /// For an import: whether clients may have written to the cluster's bucket. The source then
+    /// shows the past, like a backup, and may have access that the owner has withdrawn since.
+    pub has_client_writes: bool,
     /// How public the objects were in the backup; a restore must not make them more public. `None`
     /// for no limit.
     pub audience: Option<Audience>,
@@ -224,6 +227,11 @@ impl InventoryBucket {
     /// restore.
     pub fn is_from_files(&self) -> bool {
         matches!(self.object_source, Some(ObjectSource::Files(_)))
+    }
+
+    /// Whether further access to the cluster's bucket needs the user's consent.
+    pub fn needs_consent(&self) -> bool {
+        self.is_from_files() || self.has_client_writes
     }
 
     /// The maximum number of bytes, and of objects.

@@ -8,8 +8,9 @@ use super::{
 };
 use crate::failure::Failure;
 
-/// Whether a restore may let an access key or the public do more than the cluster allows now.
-/// Neither `--yes` nor `--overwrite` is such a consent. An import does not look at it.
+/// Whether a transfer may let an access key or the public do more than the cluster allows now.
+/// Neither `--yes` nor `--overwrite` is such a consent. An import needs it only for a bucket that
+/// clients have written to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AccessConsent {
     /// All further access is withheld, and reported.

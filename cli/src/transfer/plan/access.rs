@@ -7,6 +7,9 @@
 //!   gets a public ACL.
 //! * No object becomes more public than it was in the backup.
 //!
+//! After the cutover, the source of an import shows the past, too. So the first rule also holds for
+//! each bucket that clients have written to.
+//!
 //! The review also finds all that becomes public, for the preview. An *audience* is the access that
 //! the public has to a bucket.
 
@@ -27,7 +30,7 @@ use crate::{
     },
 };
 
-/// The limits for the objects of one bucket. The default has none, which is right for an import.
+/// The limits for the objects of one bucket. The default has none.
 #[derive(Clone, Debug, Default)]
 pub struct AccessReview {
     /// The audience that the objects had in the backup. `None` if any audience is right for them.
@@ -92,6 +95,32 @@ pub fn review_plan(
     pairs.into_iter().map(|(bucket, existing)| review_bucket(plan, bucket, existing)).collect()
 }
 
+/// Like [`review_plan`], but for an import, and so only for the buckets that clients have written
+/// to.
+pub fn review_import(
+    plan: &mut TransferPlan,
+    source: &Inventory,
+    target: &Inventory,
+) -> Vec<AccessReview> {
+    let lacks_consent = plan.consent == AccessConsent::Missing;
+    let mut cluster = PresentAccess { keys: &target.keys, buckets: BTreeMap::new() };
+    let mut reviews = Vec::new();
+    for (bucket, destination) in source.buckets.iter().zip(&plan.destinations) {
+        let is_guarded = lacks_consent && bucket.has_client_writes;
+        let existing = destination.find_bucket(target).filter(|_| is_guarded);
+        cluster.buckets.extend(existing.map(|existing| (bucket.name(), existing)));
+        reviews.push(AccessReview { withholds_acls: is_guarded, ..AccessReview::default() });
+    }
+    let is_withheld = |change: &mut Change| {
+        change.find_bucket().is_some_and(|name| cluster.buckets.contains_key(name))
+            && gives_access(change, &cluster)
+    };
+    for change in plan.changes.extract_if(.., is_withheld) {
+        plan.notes.withhold_access(describe_access(change, &target.keys));
+    }
+    reviews
+}
+
 /// Describes a withheld change. A permission gets the name of its access key, because the owner
 /// must recognise a stolen one.
 fn describe_access(mut change: Change, keys: &[InventoryKey]) -> String {
@@ -103,7 +132,7 @@ fn describe_access(mut change: Change, keys: &[InventoryKey]) -> String {
     change.describe_unsigned(Dialect::Import)
 }
 
-/// The access keys and buckets that the cluster has before the restore.
+/// The access keys and buckets that the cluster has before the transfer.
 struct PresentAccess<'a> {
     keys: &'a [InventoryKey],
     /// The buckets in use, by the names that they have in the plan.

@@ -54,7 +54,7 @@ impl AttributeUpdate {
         Self { parameter: "legal-hold", header: None, document }
     }
 
-    fn set_acl(source: &Attributes) -> Self {
+    pub fn set_acl(source: &Attributes) -> Self {
         let header = Some(("x-amz-acl", source.acl.map_or("private", canned_name)));
         Self { parameter: "acl", header, document: String::new() }
     }

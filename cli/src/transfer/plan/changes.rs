@@ -3,9 +3,8 @@
 //!
 //! An *inventory* lists the access keys and buckets of a store, and a *grant* is what one access
 //! key may do in one bucket. Whatever the cluster lacks is added: buckets, names and permissions.
-//! Taking something away, or changing the limits of a bucket that is in use, needs `--overwrite`. A
-//! restore reviews this plan afterwards, and takes out the access to which the user has not
-//! consented.
+//! Taking something away, or changing the limits of a bucket that is in use, needs `--overwrite`.
+//! The module `access` reviews this plan afterwards, and takes out the access that lacks consent.
 
 use mews_domain::bucket::mark;
 
@@ -220,7 +219,7 @@ impl<'a> BucketPlanner<'a> {
     /// are two exceptions:
     ///
     /// * An import adds a missing quota, which an interrupted import may have lifted.
-    /// * A restore needs consent for a prefix instead, and `--overwrite` only to replace another one.
+    /// * Where a prefix needs consent, it needs `--overwrite` only to replace another one.
     fn plan_limits(&mut self) {
         let InventoryBucket { max_size, max_objects, .. } = *self.bucket;
         let name = self.bucket.name();
@@ -238,8 +237,8 @@ impl<'a> BucketPlanner<'a> {
         let prefixes = self.bucket.public_prefixes.clone();
         let present = self.existing.and_then(|existing| existing.public_prefixes.clone());
         if present != prefixes {
-            let needs_overwrite =
-                if self.source.purpose.is_restore() { present.is_some() } else { is_in_use };
+            let needs_consent = self.source.purpose.is_restore() || self.bucket.has_client_writes;
+            let needs_overwrite = if needs_consent { present.is_some() } else { is_in_use };
             plan_change(Change::Public { bucket: name, prefixes }, needs_overwrite);
         }
     }

@@ -7,7 +7,7 @@
 //! | `settings`, `policy` | the settings of a bucket |
 //! | `versions`, `attributes` | the versions of one key, with their tags, locks and ACLs |
 //! | `deletion` | the buckets and versions in which `mews import --delete` may delete |
-//! | `access` | the access that a restore gives only with consent |
+//! | `access` | the access that a transfer gives only with consent |
 //! | `risks` | which of two states of a bucket gives more access, or deletes more |
 //! | `marks` | the aliases that mark the buckets of an unfinished restore |
 

@@ -10,7 +10,7 @@ use crate::transfer::model::{
     inventory::InventoryBucket,
     parsed::{ParsedSetting, Website},
     setting::{POLICY, SettingEffect, SettingKind, WEBSITE},
-    statement::parse_statements,
+    statement::{is_covered, parse_statements},
 };
 
 /// Whether the document `one` of a setting may allow something that the document `other`
@@ -24,8 +24,8 @@ pub fn may_allow_more(kind: SettingKind, one: Option<&str>, other: Option<&str>)
             let one = parse_statements(one.unwrap_or_default());
             let other = parse_statements(other.unwrap_or_default());
             let is_deny = |statement: &Value| statement["Effect"] == "Deny";
-            let adds_allow = one.iter().any(|it| !is_deny(it) && !other.contains(it));
-            let lacks_deny = other.iter().any(|it| is_deny(it) && !one.contains(it));
+            let adds_allow = one.iter().any(|it| !is_deny(it) && !is_covered(it, &other));
+            let lacks_deny = other.iter().any(|it| is_deny(it) && !is_covered(it, &one));
             adds_allow || lacks_deny
         }
         // A website shows all objects, unless it only redirects to another host.

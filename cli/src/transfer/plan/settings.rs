@@ -2,7 +2,8 @@
 //!
 //! A new setting can do harm in a bucket that is in use: a lifecycle rule deletes objects, and a
 //! policy publishes them. So most changes to such a bucket need `--overwrite`. A restore also needs
-//! the user's consent for each setting that may give access, and that alone adds a missing one.
+//! the user's consent for each setting that may give access, and that alone adds a missing one. The
+//! same holds for an import into a bucket that clients have written to.
 //!
 //! Some settings would also hinder the copy itself. For example, older versions cannot be copied
 //! while versioning is suspended. Such a setting is *deferred*: it is written after the objects.
@@ -157,18 +158,18 @@ impl SettingPair<'_> {
         }
     }
 
-    /// Whether a restore would let somebody do more by this change.
+    /// Whether this change would let somebody do more, and needs consent for that.
     fn restores_access(&self) -> bool {
-        self.source.is_from_files()
+        self.source.needs_consent()
             && may_allow_more(self.kind, self.wanted, self.present)
             && !self.is_deferred_write()
     }
 
-    /// Whether a restore would add a policy, ACL or website that the bucket lacks. Consent suffices
-    /// for that, because `--overwrite` would also replace newer objects. It includes a policy that
-    /// only denies, without which the bucket could not get its permissions.
+    /// Whether this change adds a policy, ACL or website to a bucket that needs consent. Consent
+    /// suffices for that, because `--overwrite` would also replace newer objects. It includes a
+    /// policy that only denies, without which the bucket could not get its permissions.
     fn is_restored_addition(&self) -> bool {
-        self.source.is_from_files()
+        self.source.needs_consent()
             && self.present.is_none()
             && self.kind.effect() == SettingEffect::GivesAccess
     }
@@ -237,18 +238,21 @@ impl SettingPair<'_> {
 impl SettingsPlan {
     /// Reports a setting that stays as it is for lack of consent, and the risks of that.
     fn note_withheld(&mut self, setting: &SettingPair<'_>) {
-        let SettingPair { kind, wanted, present, .. } = *setting;
+        let SettingPair { source, kind, wanted, present } = *setting;
         let name = kind.title();
-        self.notes.withhold_access(format!("{name} as in the backup"));
+        let (place, change, verb) = match source.is_from_files() {
+            true => ("in the backup", "changed since the backup", "restored"),
+            false => ("at the source", "different in the cluster", "imported"),
+        };
+        self.notes.withhold_access(format!("{name} as {place}"));
         if present.is_some() && may_allow_more(kind, present, wanted) {
-            self.notes.report_omission(format!(
-                "{name}: changed since the backup, and may give access. Check that"
-            ));
+            self.notes
+                .report_omission(format!("{name}: {change}, and may give access. Check that"));
         } else if kind == POLICY && present.is_none() && wanted.is_some_and(statement::has_deny) {
-            self.notes.report_omission(
-                "policy: not restored, so its Deny is not in force. Set the policy before you \
-                 give any access",
-            );
+            self.notes.report_omission(format!(
+                "policy: not {verb}, so its Deny is not in force. Set the policy before you give \
+                 any access"
+            ));
         }
     }
 

@@ -4,10 +4,15 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{mock::MockImport, parse_incomplete, parse_summary};
+use super::{
+    ImportPair, assert_omitted,
+    differences::{send_with, start_empty},
+    mock::MockImport,
+    parse_incomplete, parse_summary,
+};
 use crate::{
     daemon::{BUCKET, Daemon},
-    signed,
+    signed::{self, BucketAccess},
     wire::RawConnection,
 };
 
@@ -58,4 +63,41 @@ fn deny_that_a_generated_policy_loses_is_named_in_advance() {
     set_denials(&["private/*"]);
     let notes = parse_incomplete(&import.run_minio_import(&["--diff"]))["notes"].to_string();
     assert!(notes.contains("Deny is removed") && notes.contains("drafts/*"), "{notes}");
+}
+
+#[test]
+fn access_to_a_bucket_that_clients_have_written_to_returns_only_with_consent() {
+    let stores = start_empty();
+    let ImportPair { source, target } = &stores;
+    let reader = BucketAccess { id: "READER", secret: "secret-of-the-reader", bucket: BUCKET };
+    stores.run_at_source(&["key", "import", reader.id, reader.secret]);
+    send_with(source, "PUT shared", &[("x-amz-acl", "public-read")], "old");
+    for key in ["by-policy", "by-prefix", "edited"] {
+        send_with(source, &format!("PUT {key}"), &[], "old");
+    }
+    stores.import_all();
+    send_with(target, "PUT new", &[], "after the cutover");
+    send_with(target, "PUT shared?acl=", &[("x-amz-acl", "private")], "");
+    stores.run_at_source(&["bucket", "allow", BUCKET, "--key", reader.id, "--read"]);
+    stores.run_at_source(&["bucket", "alias", BUCKET, "second-name"]);
+    stores.run_at_source(&["bucket", "public", BUCKET, "--read", "--prefix", "by-prefix"]);
+    send_with(source, "PUT ?policy=", &[], &build_policy(&[build_statement("Allow", "by-policy")]));
+    let read_all = || {
+        let public = ["shared", "by-policy", "by-prefix"].map(|key| read_anonymously(target, key));
+        (public, reader.send(target, "GET", "new", b"").status)
+    };
+
+    let withheld =
+        ["allow READER", "alias second-name", "public read", "policy as at", "public ACL"];
+    for args in [&["--diff"][..], &["--yes"], &["--yes", "--overwrite"]] {
+        let output = stores.import_garage(args).arg("--json").output().expect("it runs");
+        assert_omitted(&parse_incomplete(&output), &withheld);
+        assert_eq!(read_all(), ([403; 3], 403), "{args:?}");
+    }
+
+    // Consent alone suffices, so no newer object needs to be replaced for it.
+    send_with(target, "PUT edited", &[], "newer");
+    let output = stores.import_garage(&["--yes", "--allow-access", "--json"]).output();
+    assert_omitted(&parse_incomplete(&output.expect("it runs")), &["newer in the cluster"]);
+    assert_eq!(read_all(), ([200; 3], 200));
 }
