@@ -135,8 +135,8 @@ impl ForgottenDrop<'_> {
     }
 
     /// Removes the local rows under the ID that the other holders have erased, and likewise the
-    /// lists of the parts. The recovery judges their references later. Returns false if a list under
-    /// the ID itself stays because no other holder answers.
+    /// lists of the parts. The recovery judges their references later. Returns false if a list
+    /// under the ID itself stays because no other holder answers.
     async fn remove_erased_data(self) -> Result<bool, PeerError> {
         let Self { cx, position, id } = self;
         if !cx.view().ring.holds(cx.view().node, position) {
