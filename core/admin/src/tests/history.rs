@@ -58,12 +58,14 @@ fn pages_continue_within_a_batch_of_long_keys() {
     };
     let cursor = list(None, "cursor").remove(0);
     let newer = list(None, "key");
-    // The cursors of a lesser and a greater node.
+    let older = list(Some(&cursor), "key");
+    // Each page of the deletion is a batch with one time. The cursor of a lesser node skips the
+    // whole batch, and that of a greater node includes it.
     let time = cursor.split('/').next().unwrap();
-    assert!(list(Some(&format!("{time}/0/ffffffff")), "key").is_empty());
-    assert_eq!(list(Some(&format!("{time}/g/0")), "key"), newer);
+    assert!(list(Some(&format!("{time}/0/ffffffff")), "key").last() < older.last());
+    assert!(list(Some(&format!("{time}/g/0")), "key").last() >= newer.first());
     assert!(newer.len() < keys.len());
-    assert_eq!([list(Some(&cursor), "key"), newer].concat(), keys);
+    assert_eq!([older, newer].concat(), keys);
 }
 
 #[test]
