@@ -294,7 +294,9 @@ def run_seed(kind, seed, programs, folder, counts):
         yield from compare_stores(source, mews, secrets, [], counts)
         write_objects(source.connect(*source.root), rng, kind == "minio")
         change(source, rng, secrets)
-        yield from (f"second import: {line}" for line in compare_stores(source, mews, secrets, ["--overwrite"], counts))
+        # The probes have written to the buckets, so further access needs consent.
+        options = ["--overwrite", "--allow-access"]
+        yield from (f"second import: {line}" for line in compare_stores(source, mews, secrets, options, counts))
 
 
 def main():
