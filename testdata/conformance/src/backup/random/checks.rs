@@ -136,6 +136,7 @@ pub fn check_restore(
     model: &Model,
 ) -> Result<(), Violation> {
     for bucket in wanted {
+        let bucket = &model.follow_rename(bucket.clone(), &outcome.before.store);
         let is_excused = |item: &Item| {
             !item.is_copied
                 || model.spoiled.contains(&item.content)

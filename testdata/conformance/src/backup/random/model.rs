@@ -50,6 +50,8 @@ pub struct Promise {
 #[derive(Default)]
 pub struct Model {
     pub runs: Vec<Run>,
+    /// The former names of buckets that the owner has renamed during an unfinished restore.
+    pub renamed_while_marked: Vec<BucketName>,
     /// For each content, the true hour of the last run that had it.
     pub last_hours: BTreeMap<Content, u64>,
     /// The contents that have vanished with most of this bucket, until the owner agrees.
@@ -153,6 +155,18 @@ impl Model {
             retain_missing(missing, store);
         }
         self.promises.retain(|it| it.missing.list_contents().next().is_some());
+    }
+
+    /// A bucket of a run, with the ID of the renamed bucket in which its restore continues.
+    pub fn follow_rename(&self, mut bucket: RunBucket, store: &Store) -> RunBucket {
+        let is_continued = |former: &&BucketName| {
+            former.shares_alias(&bucket.name)
+                && store.find_bucket(&former.id).is_some_and(|it| it.is_marked)
+        };
+        if let Some(former) = self.renamed_while_marked.iter().find(is_continued) {
+            bucket.name.id.clone_from(&former.id);
+        }
+        bucket
     }
 
     pub fn add_run(&mut self, run: Run, hour: u64) {

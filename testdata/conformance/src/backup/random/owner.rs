@@ -138,6 +138,9 @@ impl Story {
         // It keeps its place among the buckets, and so the focus.
         let stem: Vec<_> = bucket.main_alias().split('-').take(2).collect();
         let name = self.invent_name(&stem.join("-"));
+        if self.node.survey_store().find_bucket(&bucket.id).is_some_and(|it| it.is_marked) {
+            self.model.renamed_while_marked.push(bucket.clone());
+        }
         self.node.run_command(&["bucket", "alias", &bucket.id, &name]);
         for old in &bucket.aliases {
             self.node.run_command(&["bucket", "unalias", old]);
