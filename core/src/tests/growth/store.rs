@@ -117,6 +117,8 @@ impl Store {
             last_block: 0,
         };
         store.create_bucket(Item::new("/bucket"));
+        // Its random ID decides which nodes hold it, and so must not depend on the scale.
+        store.create_bucket(Item::new("/versioned"));
         store.choose_folder();
         store.run_jobs(&[Job::Sync, Job::Trash, Job::Repair]);
         store.add_objects();
@@ -188,7 +190,6 @@ impl Store {
     }
 
     fn add_versions(&mut self) {
-        self.create_bucket(Item::new("/versioned"));
         let body = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
         self.send(Req::put("/versioned?versioning", body));
         for _ in 0..=self.size_of(Dimension::Versions) {
