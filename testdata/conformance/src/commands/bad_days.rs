@@ -284,7 +284,7 @@ fn advice_for_a_dead_node_leads_to_three_copies() {
 #[ignore = "runs a cluster"]
 fn fix_and_two_joins_restore_three_copies_after_two_nodes_are_lost() {
     let [home, mut parents, mut office] = start_three_homes();
-    let created = home.json(&["token", "create", "laptop"]);
+    let created = home.json(&["token", "create", "laptop", "--scope", "*"]);
     let stored = created["secretToken"].as_str().expect("a token");
     parents.daemon.kill();
     office.daemon.kill();
