@@ -74,11 +74,15 @@ pub fn read_source(args: Garage, options: &TransferOptions) -> Result<Inventory,
     let store = Credentials::default().follow_region(store, "").map_err(|reason| {
         Failure::Failed(format!("{reason}. Set --s3 to the S3 endpoint of Garage"))
     })?;
-    let (answers, failures) = fetch_readable(&client)?;
+    let mut names = Vec::new();
+    let (answers, failures) = fetch_readable(&client, |bucket| {
+        names.extend(bucket.aliases.clone());
+        // Only the details tell which of its local aliases names a bucket.
+        bucket.aliases.is_empty() || options.selects_bucket(bucket)
+    })?;
     let mut inventory = answers.to_inventory(&store);
     withhold_bucket_creation(&mut inventory, &answers);
-    let mut names: Vec<_> =
-        inventory.buckets.iter().flat_map(InventoryBucket::list_names).collect();
+    names.extend(inventory.buckets.iter().flat_map(InventoryBucket::list_names));
     let without_secret = answers.keys.iter().filter(|key| key["secretAccessKey"].is_null());
     let mut unreadable_keys: Vec<_> =
         without_secret.map(|key| to_text(&key["accessKeyId"])).collect();

@@ -80,6 +80,10 @@ pub fn apply_plan(
     for (position, survey) in surveys.into_iter().enumerate() {
         let name = session.name_bucket(position);
         let Some(survey) = survey else { continue };
+        if is_imported_already(session, &name, &survey) {
+            summary.notes.append(format_args!("bucket {name}"), &survey.settings.notes);
+            continue;
+        }
         // A bucket has no ID if its creation has failed. The applier reports that.
         let Some(id) = applier.bucket_ids.get(&name).cloned() else {
             lacks_bucket = true;
@@ -118,6 +122,16 @@ pub fn apply_plan(
         summary.record_failure(failure);
     }
     summary
+}
+
+/// Whether the preview of an import has found nothing to do or to report among a bucket's objects,
+/// and no change of the bucket. The temporary key then needs no access to it.
+fn is_imported_already(session: &Session<'_>, name: &String, survey: &BucketSurvey) -> bool {
+    !session.source.purpose.is_restore()
+        && survey.objects.pending.as_ref().is_some_and(Vec::is_empty)
+        && survey.settings.writes.is_empty()
+        && survey.settings.deferred.is_empty()
+        && session.plan.changes.iter().all(|change| change.find_bucket() != Some(name))
 }
 
 /// Whether a change must wait until the objects are copied.

@@ -31,13 +31,16 @@ pub struct UnreadableItem {
     pub error: String,
 }
 
-/// Lists all keys and buckets, and fetches the details of each. Those whose details the store
-/// refuses are returned separately.
-pub fn fetch_readable(client: &Client) -> Result<(AdminResponses, Vec<UnreadableItem>), Failure> {
+/// Lists all keys and buckets, and fetches the details of the keys and the wanted buckets. Those
+/// whose details the store refuses are returned separately.
+pub fn fetch_readable(
+    client: &Client,
+    mut wants_bucket: impl FnMut(&InventoryBucket) -> bool,
+) -> Result<(AdminResponses, Vec<UnreadableItem>), Failure> {
     let mut unreadable = Vec::new();
-    let mut fetch_all = |noun: &str, list_call, call, parameters: &[(&str, &str)]| {
+    let mut fetch_all = |noun: &str, items: &[Value], call, parameters: &[(&str, &str)]| {
         let mut answers = Vec::new();
-        for item in as_list(&client.send_for_pages(list_call, LIST_PAGE_SIZE)?) {
+        for item in items {
             let id = to_text(&item["id"]);
             let response = client.get_response(call, &[&[("id", &*id)], parameters].concat())?;
             match client.parse_response(&response) {
@@ -51,8 +54,12 @@ pub fn fetch_readable(client: &Client) -> Result<(AdminResponses, Vec<Unreadable
         }
         Ok::<_, Failure>(answers)
     };
-    let keys = fetch_all("key", Call::ListKeys, Call::GetKeyInfo, &[("showSecretKey", "true")])?;
-    let buckets = fetch_all("bucket", Call::ListBuckets, Call::GetBucketInfo, &[])?;
+    let keys = client.send_for_pages(Call::ListKeys, LIST_PAGE_SIZE)?;
+    let keys = fetch_all("key", as_list(&keys), Call::GetKeyInfo, &[("showSecretKey", "true")])?;
+    let mut buckets = as_list(&client.send_for_pages(Call::ListBuckets, LIST_PAGE_SIZE)?).to_vec();
+    // Garage spends tens of milliseconds on the token of each request.
+    buckets.retain(|listed| wants_bucket(&parse_listed_bucket(listed)));
+    let buckets = fetch_all("bucket", &buckets, Call::GetBucketInfo, &[])?;
     Ok((AdminResponses { keys, buckets }, unreadable))
 }
 
