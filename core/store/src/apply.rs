@@ -13,7 +13,7 @@ use super::{
     digest::{self, Fingerprint, RowHash},
     events, guard, hook, kept, key_use,
     read::{read_count, read_sound},
-    recount, reshard, trash, versions,
+    recount, reshard, tombstone, trash, versions,
 };
 use crate::table::{
     self,
@@ -447,12 +447,12 @@ impl<'a> BatchApplier<'a> {
         key: &[u8],
         value: &[u8],
     ) -> Result<(), StoreError> {
-        if !digest::is_tombstone(table, value)? {
+        if !tombstone::is_tombstone(table, value)? {
             return Err(invalid_row_error(table, "only tombstones are collected"));
         }
         if self.writer.get(table, key)?.is_some_and(|stored| stored.equals(value))
-            && digest::is_tombstone_obsolete(&*self.writer, table, key, value)?
-            && !digest::is_recent_tombstone(table, value, self.at, self.delays.tombstone)?
+            && tombstone::is_tombstone_obsolete(&*self.writer, table, key, value)?
+            && !tombstone::is_recent_tombstone(table, value, self.at, self.delays.tombstone)?
         {
             self.replace_row(table, key, Some(value), None)?;
             if table == Table::Object {

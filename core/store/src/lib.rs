@@ -42,6 +42,7 @@ mod serial;
 pub mod snapshots;
 mod stored;
 pub mod table;
+pub mod tombstone;
 pub mod trash;
 mod versions;
 pub mod weight;

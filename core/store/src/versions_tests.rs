@@ -10,7 +10,6 @@ use mews_base::{
 use crate::{
     Batch, Op, Outcome, Snapshot, Table, Writer,
     apply::{DeletionDelays, apply_batch},
-    digest,
     map::MapStore,
     read,
     table::{
@@ -18,6 +17,7 @@ use crate::{
         object::{Content, Meta, MutableAttrs, ObjectRow, Tags, VersionSlot},
         queue::QueueItem,
     },
+    tombstone,
 };
 
 const BUCKET: BucketId = BucketId([7; 16]);
@@ -135,7 +135,7 @@ fn a_deleted_version_is_readable_while_it_is_current() {
     let tombstone = store.get(Table::Object, &version).expect("in memory").expect("a tombstone");
     let tombstone = tombstone.sound().expect("sound");
     let is_spent = |store: &MapStore| {
-        digest::is_tombstone_obsolete(store, Table::Object, &version, &tombstone).expect("sound")
+        tombstone::is_tombstone_obsolete(store, Table::Object, &version, &tombstone).expect("sound")
     };
     assert!(!is_spent(&store), "a late message would bring the version back");
     apply_ops(&mut store, put_ops(12, Some(VersionSlot::Id)));

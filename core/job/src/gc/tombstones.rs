@@ -21,8 +21,9 @@ use mews_cluster::{
 use mews_domain::{pager::Pager, pages::split_into_pages};
 use mews_store::{
     Batch, Op, Read, Table,
-    digest::{self, CompareQuery, RowHash, RowKey},
+    digest::{CompareQuery, RowHash, RowKey},
     table::{self, key, queue::QueueItem, upload::IntentRow},
+    tombstone,
 };
 
 use crate::{
@@ -70,9 +71,9 @@ impl Tombstone {
     /// deletion.
     fn is_recent(&self, now: OwnTime, delay: Duration) -> bool {
         let Ok(table) = self.table() else { return false };
-        let times = [now.date(), now.date().before(digest::compute_clock_tolerance(delay))];
+        let times = [now.date(), now.date().before(tombstone::compute_clock_tolerance(delay))];
         times.into_iter().any(|time| {
-            digest::is_recent_tombstone(table, &self.value, time, delay).unwrap_or(false)
+            tombstone::is_recent_tombstone(table, &self.value, time, delay).unwrap_or(false)
         })
     }
 

@@ -7,8 +7,9 @@ use mews_base::{id::NodeId, time::Timestamp};
 use mews_cluster::{effect::PeerError, quorum, view::Replicas};
 use mews_store::{
     Batch, Guard, Op, Outcome, Read, Stored, Table,
-    digest::{self, CompareQuery, FullRow, RowKey},
+    digest::{CompareQuery, FullRow, RowKey},
     table::{self, key, queue::QueueItem, upload::IntentRow},
+    tombstone,
 };
 
 use super::{
@@ -168,7 +169,7 @@ impl HandOver<'_> {
         let marks = quorum::get_local(self.cx, keys).await?;
         for (row, mark) in rows.iter_mut().flatten().zip(marks) {
             let is_old = row.written.is_some_and(|written| !judge::is_young(self.cx, written));
-            let is_tombstone = digest::is_tombstone(table, &row.value).unwrap_or(false);
+            let is_tombstone = tombstone::is_tombstone(table, &row.value).unwrap_or(false);
             row.may_be_deleted = mark.is_none() && is_old && !is_tombstone;
         }
         Ok(())

@@ -13,6 +13,7 @@ use mews_store::{
         self, key, merge,
         object::{Content, ObjectRow},
     },
+    tombstone,
 };
 
 use crate::{
@@ -188,7 +189,7 @@ impl PendingRow {
                 (Some(VoidCause::Dropped), Verdict::InDoubt) => RowVerdict::FollowOwner,
             };
         }
-        if digest::is_tombstone(table, &self.value).unwrap_or(false) {
+        if tombstone::is_tombstone(table, &self.value).unwrap_or(false) {
             // The tombstone deletes nothing that the holders have.
             return RowVerdict::Obsolete;
         }

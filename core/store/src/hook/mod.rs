@@ -18,7 +18,7 @@ pub(super) use self::{
 use crate::{
     StoreError, Table,
     apply::BatchApplier,
-    digest::{SHARDED_TABLES, is_tombstone},
+    digest::SHARDED_TABLES,
     read::parse_position,
     table::{
         self, key,
@@ -27,6 +27,7 @@ use crate::{
         queue::QueueItem,
         upload::{IntentRow, UploadRow},
     },
+    tombstone::is_tombstone,
     versions::is_payload_shared,
 };
 

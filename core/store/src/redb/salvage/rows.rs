@@ -28,6 +28,7 @@ use crate::{
         queue::QueueItem,
         upload::UploadRow,
     },
+    tombstone,
 };
 
 /// Keys, and values that have passed their checksums.
@@ -146,7 +147,7 @@ impl Target {
         if table != Table::Meta && applier.writer.get(table, row_key)?.is_some() {
             return Ok(());
         }
-        let is_tombstone = digest::is_tombstone(table, value)?;
+        let is_tombstone = tombstone::is_tombstone(table, value)?;
         if table == Table::Object {
             self.count_object(applier, row_key, &table::decode(table, value)?)?;
         } else if table == Table::Upload {
