@@ -15,11 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Encoded, Snapshot, StoreError, Stored, Table, read, tombstone::is_tombstone_obsolete};
 use crate::table::{
-    self,
-    block::BlockRefRow,
-    key,
+    self, key,
     object::{Content, ObjectRow},
-    upload::IntentRow,
 };
 
 /// The number of rows and the wrapping sum of their hashes: equal for equal sets of rows, whatever

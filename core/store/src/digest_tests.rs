@@ -12,10 +12,10 @@ use crate::{
     map::MapStore,
     table::{
         access::{AliasRow, Lww},
-        block::BlockListRow,
+        block::{BlockListRow, BlockRefRow},
         merge::Row,
         object::Meta,
-        upload::PartRow,
+        upload::{IntentRow, PartRow},
     },
 };
 
