@@ -37,7 +37,7 @@ const CACHE_SIZE: usize = 256 << 10;
 const RECENT_BYTES: usize = 8 << 10;
 
 /// The size of the journal: small, so that there are many checkpoints.
-pub const JOURNAL_SIZE: usize = 44 << 10;
+pub const JOURNAL_SIZE: usize = 48 << 10;
 
 /// The kind of database of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

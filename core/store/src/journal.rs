@@ -10,8 +10,10 @@
 //! * A torn record ends the replay. An older one behind it is never taken for its successor: a run
 //!   counts its records without a gap or a repetition, and begins with a new file. Checksums
 //!   include the run's random ID, so that no client can forge a record within a payload. A newer
-//!   one behind it shows that the disk has damaged the record. Damage to the last record looks like
-//!   a torn one.
+//!   one behind it shows that the disk has damaged the record.
+//! * The last page is reserved for the *mark*: an empty record with the number of the last synced
+//!   one, written each second after a new record. It is that newer record for the end of the
+//!   journal, so only damage to the records of the last second looks like a torn write.
 //! * The database also has the run's ID. So a start notices if the journal belongs to another
 //!   database, or is missing.
 //! * Each record begins on a page of its own. So no write touches a page with a synced record,
@@ -199,6 +201,17 @@ pub(super) fn encode_record(
     bytes
 }
 
+/// The offset of the mark in a journal of this length. Records must end before it.
+pub(super) fn locate_mark(journal_len: u64) -> u64 {
+    (journal_len - journal_len % PAGE_BYTES as u64).saturating_sub(PAGE_BYTES as u64)
+}
+
+/// Encodes the mark, which proves that the record with this number was synced. No replay applies
+/// it, because its number never follows that of the record before it.
+pub(super) fn encode_mark(run: &RunId, number: u64) -> Vec<u8> {
+    encode_record(run, number, &[], &[])
+}
+
 fn record_checksum(run: &[u8], number: u64, body: &[u8]) -> [u8; CHECKSUM_LEN] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(run).update(&number.to_be_bytes()).update(body);
@@ -234,8 +247,9 @@ impl<'a> JournalRecords<'a> {
         (record_checksum(&self.run, number, body) == head[12..]).then_some((number, body))
     }
 
-    /// Whether a later record than this one remains behind the end. Only damage explains that,
-    /// because a record is written after its predecessor. The first format does not allow to tell.
+    /// Whether a later record than this one, or its mark, remains behind the end. Only damage
+    /// explains that, because a record is written after its predecessor, and a mark after its
+    /// record. The first format does not allow to tell.
     pub(super) fn has_record_after(&self, last: u64) -> bool {
         let mut blocks = (0..self.bytes.len()).step_by(self.alignment).map(|at| &self.bytes[at..]);
         self.alignment == PAGE_BYTES

@@ -79,10 +79,15 @@ fn count_and_check_objects(db: &Database) -> u64 {
     count
 }
 
-/// Commits groups until the disk fails, at most 30. Returns the number of objects committed, and of
-/// those in the group that failed.
+/// Commits groups until the disk fails, at most 30, and ticks before some. Returns the number of
+/// objects committed, and of those in the group that failed.
 fn commit_until_failure(db: &Database, mut done: u64, seed: &mut Seed) -> (u64, u64) {
-    for _ in 0..30 {
+    let Database::Redb(redb) = db else { unreachable!("the engine is redb") };
+    for round in 0..30 {
+        if round % 4 == 1 && round < 20 && redb.tick_journal(u64::MAX).is_err() {
+            assert!(db.commit(&[build_put(done)]).is_err(), "nothing follows a failed write");
+            return (done, 1);
+        }
         let group: Vec<Batch> = (0..=seed.below(3)).map(|more| build_put(done + more)).collect();
         if db.commit(&group).is_err() {
             return (done, group.len() as u64);

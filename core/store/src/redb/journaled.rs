@@ -12,8 +12,8 @@ use crate::{
     journal::{self, RecoveredJournal, RunId, SyncPolicy},
 };
 
-/// Calls of [`Db::tick_journal`] from the journal's first record to a checkpoint: an hour. Damage
-/// to the journal's end looks like a torn write, so its age must have a bound.
+/// Calls of [`Db::tick_journal`] from the journal's first record to a checkpoint: an hour. A
+/// damaged record loses all later ones, so their age must have a bound.
 const AGE_TICKS_MAX: u32 = 3600;
 
 /// Calls of [`Db::tick_journal`] without a commit before a checkpoint of a small database.
@@ -35,14 +35,14 @@ pub(super) struct Journal {
     /// Changes since the last checkpoint.
     changes: usize,
     write_offset: u64,
-    /// The length of the file, which does not change.
-    len: u64,
+    /// The page of the mark, at which the room for records ends.
+    mark_offset: u64,
     /// Calls of [`Db::tick_journal`] since the first record.
     age_ticks: u32,
     /// Calls of [`Db::tick_journal`] since the last record.
     idle_ticks: u32,
-    /// Whether a record waits for the periodic sync.
-    needs_sync: bool,
+    /// Whether a record was written since the last call of [`Db::tick_journal`].
+    has_new_record: bool,
     /// Whether a write or sync has failed. The last record may then be incomplete, so a replay
     /// would not find later ones. A second sync could succeed although the data is lost.
     failed: bool,
@@ -67,6 +67,19 @@ impl Journal {
         let written = write(self).map_err(std::io::Error::from);
         self.failed = written.is_err();
         written.map_err(|error| StoreError::Engine(format!("its journal: {error}")))
+    }
+
+    /// Marks the last record as synced, so that a start notices if it is missing.
+    fn write_mark(&mut self) -> Result<(), StoreError> {
+        // After a checkpoint, the last number has no record, and the database has all changes.
+        if self.is_empty() {
+            return Ok(());
+        }
+        self.write(|journal| {
+            let mark = journal::encode_mark(&journal.run, journal.last_record);
+            journal.file.write(journal.mark_offset, &mark)?;
+            journal.file.sync_data()
+        })
     }
 
     fn is_empty(&self) -> bool {
@@ -184,7 +197,7 @@ impl Db {
         let payloads: Vec<_> = blocks.iter().map(|deferred| &deferred.block).collect();
         let record = journal::encode_record(&journal.run, number, applied, &payloads);
         let end = journal.write_offset + record.len() as u64;
-        if end > journal.len {
+        if end > journal.mark_offset {
             self.sync_blocks(Some(journal), blocks, transaction)?;
             transaction.set_quick_repair(true);
             journal.last_record = number;
@@ -194,7 +207,7 @@ impl Db {
         }
         journal.last_record = number;
         journal.idle_ticks = 0;
-        journal.needs_sync = !journal.syncs_each;
+        journal.has_new_record = true;
         journal.write(|journal| {
             journal.file.write(journal.write_offset, &record)?;
             if journal.syncs_each { journal.file.sync_data() } else { Ok(()) }
@@ -225,10 +238,10 @@ impl Db {
             last_record,
             changes: 0,
             write_offset: journal::FIRST_RECORD_OFFSET,
-            len,
+            mark_offset: journal::locate_mark(len),
             age_ticks: 0,
             idle_ticks: 0,
-            needs_sync: false,
+            has_new_record: false,
             failed: false,
         });
         Ok(())
@@ -346,29 +359,27 @@ impl Db {
         }
     }
 
-    /// Call each second, with the length of the database's file. Syncs the journal if it is synced
-    /// periodically. Makes a checkpoint once its first record is an hour old, or once a small
-    /// database has been idle for ten seconds.
+    /// Call each second, with the length of the database's file. After a new record, marks it, or
+    /// syncs a journal that is synced periodically. Makes a checkpoint once the first record is an
+    /// hour old, or once a small database has been idle for ten seconds.
     ///
     /// # Errors
     /// See [`Db::checkpoint`].
     pub fn tick_journal(&self, database_len: u64) -> Result<(), StoreError> {
         let mut journal = self.lock_journal();
         let Some(journal) = &mut *journal else { return Ok(()) };
-        debug_assert!(
-            !(journal.syncs_each && journal.needs_sync),
-            "an acknowledged record is synced"
-        );
         journal.age_ticks = journal.age_ticks.saturating_add((!journal.is_empty()).into());
         journal.idle_ticks = journal.idle_ticks.saturating_add(1);
         let is_idle = journal.idle_ticks > IDLE_TICKS_MAX;
         let is_small = database_len <= SMALL_DATABASE_BYTES_MAX;
         if journal.age_ticks >= AGE_TICKS_MAX || (is_idle && is_small) {
             self.checkpoint_journal(journal)
-        } else if std::mem::take(&mut journal.needs_sync) {
-            journal.write(|journal| journal.file.sync_data())
-        } else {
+        } else if !std::mem::take(&mut journal.has_new_record) {
             Ok(())
+        } else if journal.syncs_each {
+            journal.write_mark()
+        } else {
+            journal.write(|journal| journal.file.sync_data())
         }
     }
 

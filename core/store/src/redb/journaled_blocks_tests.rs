@@ -21,8 +21,8 @@ use crate::{
     table::block::BlockRefRow,
 };
 
-/// The header, and four records.
-const JOURNAL_LEN: usize = 20 << 10;
+/// The header, four records, and the mark.
+const JOURNAL_LEN: usize = 24 << 10;
 
 fn test_block(number: u8) -> Payload {
     encode_block(vec![number; 2000].into(), number.is_multiple_of(2).then_some(1))
