@@ -41,6 +41,7 @@ use super::{
 };
 use changes::ChangeLog;
 pub(crate) use changes::FollowedState;
+pub use compaction::{Compaction, Overwrite};
 use damage::Damage;
 pub use damage::is_page_damage;
 pub use error::OpenError;

@@ -473,9 +473,21 @@ fn compaction_releases_the_pages_of_deleted_rows() {
 
     let mut db = open_db(&disk);
     let opened = len();
-    assert_eq!(db.compact(opened, 0), Ok(()));
-    assert_eq!(len(), opened, "the disk is too full for that");
-    assert_eq!(db.compact(opened, full), Ok(()));
+    let planned = db.plan_compaction(opened, Overwrite::MayCopy).unwrap().unwrap();
+    let needed = planned.needed_bytes;
+    assert!(needed >= 3 * db.used_bytes().unwrap() && planned.freed_bytes > opened / 2);
+    for (available, overwrite, granted) in [
+        (0, Overwrite::InPlace, u64::MAX),
+        (needed - 1, Overwrite::MayCopy, u64::MAX),
+        (u64::MAX, Overwrite::MayCopy, needed - 1),
+    ] {
+        assert_eq!(db.compact(opened, available, overwrite, |bytes| bytes <= granted), Ok(()));
+        assert_eq!(len(), opened, "{available} bytes are reported, and {granted} are granted");
+    }
+    let copy = TestDisk(Arc::new(Mutex::new(disk.lock_state().clone())));
+    assert_eq!(open_db(&copy).compact(opened, needed, Overwrite::MayCopy, |_| true), Ok(()));
+    assert!((copy.lock_state().0.len() as u64) < full / 5);
+    assert_eq!(db.compact(opened, 1 << 20, Overwrite::InPlace, |_| false), Ok(()));
     assert!(len() < full / 5, "{} of {full} bytes", len());
     assert_eq!(db.snapshot().and_then(|rows| rows.count(Table::Inline)), Ok(ROWS / 50));
 }

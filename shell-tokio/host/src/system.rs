@@ -72,6 +72,13 @@ mod tests {
                 }
 
                 #[test]
+                #[cfg(target_os = "linux")]
+                fn unknown_file_systems_may_copy_on_write() {
+                    let found = system::find_overwrite(std::path::Path::new("/proc")).unwrap();
+                    assert_eq!(found, mews_core::store::redb::Overwrite::MayCopy);
+                }
+
+                #[test]
                 fn ipv6_listeners_accept_ipv4_clients() {
                     // A machine without IPv6 has no such listeners.
                     let Ok(socket) = Socket::new(Domain::IPV6, Type::STREAM, None) else { return };

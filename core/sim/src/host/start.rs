@@ -18,7 +18,10 @@ use mews_core::{
     },
     id::{ClusterId, DatabaseId},
     node::{SavedState, layouts},
-    store::{apply::DeletionDelays, redb::Db},
+    store::{
+        apply::DeletionDelays,
+        redb::{Db, Overwrite},
+    },
 };
 
 use super::{Host, Installation};
@@ -350,7 +353,9 @@ impl Host {
             Step::SetJournalAside | Step::RemoveJournal => drop(image.replace_journal(Vec::new())?),
             Step::Compact if self.options.compacts_at_start => {
                 let available = if image.is_full() { 0 } else { u64::MAX };
-                opened.redb().map_or(Ok(()), |db| db.compact(SPARSE_FILE_LEN, available))?;
+                if let Some(db) = opened.redb() {
+                    db.compact(SPARSE_FILE_LEN, available, Overwrite::InPlace, |_| true)?;
+                }
             }
             Step::Compact => {}
             Step::TakeSnapshot(_) if image.is_full() => {

@@ -1,6 +1,7 @@
 //! Free pages. redb reuses them, but returns only those at the end of the file to the file system.
 
 use ::redb::{CompactionMode, ReadableTableMetadata};
+use mews_base::size::BinarySize;
 
 use super::{Db, OpenError, catch_redb_panic, is_page_damage};
 use crate::{Snapshot, StoreError, Table};
@@ -15,9 +16,34 @@ const COMPACT_USED_BYTES_MAX: u64 = 2 << 30;
 /// The rows of each table from which its size is estimated.
 const SAMPLE_ROWS: usize = 1000;
 
-/// Disk space that a compaction may use. It moves pages to places in the file that have been
-/// written before.
-const COMPACT_FREE_BYTES_MIN: u64 = 1 << 20;
+/// The free space that a compaction needs if the file system overwrites in place. It moves pages to
+/// places in the file that have been written before.
+const IN_PLACE_BYTES: u64 = 1 << 20;
+
+/// Elsewhere, each write takes new space, and the old extents may become free too late. A
+/// compaction writes up to about this multiple of the used bytes.
+const COPY_FACTOR: u64 = 3;
+
+/// The least free space there, because the commits of a compaction and the files of a start do not
+/// shrink with the rows.
+const COPY_BYTES_MIN: u64 = 16 << 20;
+
+/// Whether a write to an allocated part of a file needs free space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overwrite {
+    InPlace,
+    /// It does on a copy-on-write file system, and may on an unknown one.
+    MayCopy,
+}
+
+/// The compaction of a database that is mostly free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Compaction {
+    /// The bytes of the file's free pages.
+    pub freed_bytes: u64,
+    /// The free space that it needs meanwhile.
+    pub needed_bytes: u64,
+}
 
 impl Db {
     /// The bytes in pages with rows. The rest of the file is free, and is reused before the file
@@ -32,9 +58,26 @@ impl Db {
         })
     }
 
-    /// Whether the rows use at most this many bytes. An estimate comes first, so that a usual start
-    /// reads little.
-    fn fits_into(&self, bytes: u64) -> Result<bool, StoreError> {
+    /// The compaction of the file, which has `len` bytes on the disk. `None` unless most of them
+    /// are free. An estimate comes first, so that a usual start reads little.
+    pub fn plan_compaction(
+        &self,
+        len: u64,
+        overwrite: Overwrite,
+    ) -> Result<Option<Compaction>, StoreError> {
+        let used_max = COMPACT_USED_BYTES_MAX.min(len / 2);
+        if len < COMPACT_FILE_BYTES_MIN || self.estimate_used_bytes()? > used_max {
+            return Ok(None);
+        }
+        let used = self.used_bytes()?;
+        let needed_bytes = match overwrite {
+            Overwrite::InPlace => IN_PLACE_BYTES,
+            Overwrite::MayCopy => COPY_BYTES_MIN.max(COPY_FACTOR * used),
+        };
+        Ok((used <= used_max).then(|| Compaction { freed_bytes: len - used, needed_bytes }))
+    }
+
+    fn estimate_used_bytes(&self) -> Result<u64, StoreError> {
         let rows = self.snapshot()?;
         let mut stored = 0;
         for table in Table::ALL {
@@ -43,23 +86,35 @@ impl Db {
                 self.measure_rows(table, SAMPLE_ROWS)? / count.clamp(1, SAMPLE_ROWS as u64) * count;
         }
         // Pages are about half full.
-        Ok(2 * stored <= bytes && self.used_bytes()? <= bytes)
+        Ok(2 * stored)
     }
 
-    /// Shrinks the file, which has `len` bytes on the disk, if most of them are free. Only
-    /// at a start, before the database is used. With next to no `available` space the file stays as
-    /// it is: redb fails for good if the disk fills up meanwhile.
+    /// Shrinks the file as [`Db::plan_compaction`] says. Only at a start, before the database is
+    /// used. Without enough room the file stays as it is, because redb fails for good if the disk
+    /// fills up meanwhile. A quota may be missing from the `available` bytes, so where writes need
+    /// new space, `probe` must confirm that the needed bytes fit.
     ///
     /// After an error, the database cannot be used.
-    pub fn compact(&mut self, len: u64, available: u64) -> Result<(), OpenError> {
-        if len < COMPACT_FILE_BYTES_MIN || available < COMPACT_FREE_BYTES_MIN {
-            return Ok(());
-        }
-        match self.fits_into(COMPACT_USED_BYTES_MAX.min(len / 2)) {
-            Ok(true) => {}
+    pub fn compact(
+        &mut self,
+        len: u64,
+        available: u64,
+        overwrite: Overwrite,
+        probe: impl FnOnce(u64) -> bool,
+    ) -> Result<(), OpenError> {
+        let needed = match self.plan_compaction(len, overwrite) {
+            Ok(Some(compaction)) => compaction.needed_bytes,
             Err(error) if !is_page_damage(&error) => return Err(error.into()),
             // The running node reports the damage.
-            Ok(false) | Err(_) => return Ok(()),
+            Ok(None) | Err(_) => return Ok(()),
+        };
+        if available < needed || (overwrite == Overwrite::MayCopy && !probe(needed)) {
+            log::warn!(
+                "most of the metadata database is free, but its disk has no room to shrink it. To \
+                 do so, free at least {} there, and restart the node",
+                BinarySize(needed)
+            );
+            return Ok(());
         }
         log::info!("compacting the metadata database: most of its {len} bytes are free");
         self.drop_shared_snapshot();

@@ -107,6 +107,29 @@ impl Ballast {
         self.free_if_disk_is_full();
     }
 
+    /// Whether this many bytes fit beside a whole ballast, which it completes if necessary. Call
+    /// only during a start, because the probe may fill the disk for a moment.
+    pub(crate) fn probe_room(&self, bytes: u64) -> bool {
+        let _changing = self.lock();
+        if self.refusals.is_refusing() {
+            return false;
+        }
+        // After a crash, the next start finds the probe in this folder.
+        let probe = self.folder().join(PROBE_FILE);
+        // The probe comes first, so that the ballast cannot take the last room of the start.
+        let fits = disk::create_dirs(&self.folder())
+            .and_then(|()| self.create_file(&probe, bytes))
+            .and_then(|()| self.restore())
+            .and_then(|()| self.has_half(DELETION_HALF));
+        // btrfs frees the space only at its next commit.
+        let removed = disk::if_found(fs::remove_file(&probe))
+            .and_then(|_| system::try_sync_file_system(&self.meta));
+        removed.and(fits).unwrap_or_else(|error| {
+            log::info!("cannot allocate {bytes} bytes in {}: {error}", self.meta.display());
+            false
+        })
+    }
+
     /// Frees the ballast if the disk is full, and restores it once there is plenty of room. During
     /// a refusal, only a trial restores it.
     pub(crate) fn adjust(&self) {
@@ -454,6 +477,35 @@ mod tests {
         GRANTED.set(1 << 20);
         ballast.make_room_for_start();
         assert_eq!((count_files(&ballast), ballast.refusals.is_refusing()), (0, true));
+    }
+
+    #[test]
+    fn probe_passes_only_beside_a_whole_ballast() {
+        for (reported_mib, granted_mib, fits, files) in [
+            (40, 28, true, BALLAST_FILES),
+            (40, 27, false, BALLAST_FILES / 2),
+            (40, 19, false, 0),
+            (9, 28, false, 0),
+        ] {
+            let meta = tempfile::tempdir().unwrap();
+            let ballast = create_ballast(meta.path());
+            REPORTED.set((reported_mib << 20, 1000));
+            GRANTED.set(granted_mib << 20);
+            let found = (ballast.probe_room(20 << 20), count_files(&ballast));
+            assert_eq!(found, (fits, files), "{granted_mib} of {reported_mib} MiB");
+        }
+    }
+
+    #[test]
+    fn probe_gets_no_room_from_a_ballast_that_the_start_has_freed() {
+        let meta = tempfile::tempdir().unwrap();
+        let ballast = create_ballast(meta.path());
+        ballast.adjust();
+        GRANTED.set(0);
+        ballast.make_room_for_start();
+        GRANTED.set(9 << 20);
+        assert!(!ballast.probe_room(1 << 20));
+        assert_eq!(count_files(&ballast), 0);
     }
 
     #[test]

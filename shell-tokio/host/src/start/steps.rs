@@ -250,8 +250,9 @@ impl<'a> Starter<'a> {
                 let path = self.path(plan::DATABASE);
                 let len = measure_allocated(&path).map_err(startup_error(&path))?;
                 let (space, _) = disk::read_space(meta).map_err(startup_error(&path))?;
+                let overwrite = system::find_overwrite(meta).map_err(startup_error(&path))?;
                 self.db()
-                    .compact(len, space.available)
+                    .compact(len, space.available, overwrite, |bytes| dir.ballast.probe_room(bytes))
                     .map_err(|error| explain_open_error(dir, error))?;
             }
             Step::TakeSnapshot(name) => {

@@ -14,6 +14,7 @@ use std::{
     path::Path,
 };
 
+use mews_core::store::redb::Overwrite;
 use mews_core::syncfs;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
@@ -33,6 +34,14 @@ pub const KEEP_ACCESS_TIME: OFlags = OFlags::NOATIME;
 
 /// Its `f_type`, from statfs(2).
 const FUSE: i128 = 0x6573_5546;
+
+/// The `f_type` of ext4 and of XFS.
+const IN_PLACE_FILE_SYSTEMS: [i128; 2] = [0xef53, 0x5846_5342];
+
+pub fn find_overwrite(path: &Path) -> io::Result<Overwrite> {
+    let is_in_place = IN_PLACE_FILE_SYSTEMS.contains(&rustix::fs::statfs(path)?.f_type.into());
+    Ok(if is_in_place { Overwrite::InPlace } else { Overwrite::MayCopy })
+}
 
 /// There, a sync of a directory also succeeds if the file system ignores it, as mergerfs does.
 pub fn is_on_fuse(path: &Path) -> io::Result<bool> {

@@ -7,6 +7,7 @@ use std::{
     process::Command,
 };
 
+use mews_core::store::redb::Overwrite;
 use rustix::fs::OFlags;
 use socket2::Socket;
 
@@ -28,6 +29,11 @@ const ASSUMED_MEMORY: u64 = 1 << 30;
 /// The kind of file system is unknown.
 pub fn is_on_fuse(_: &Path) -> io::Result<bool> {
     Ok(false)
+}
+
+/// The kind of file system is unknown, and both APFS and ZFS copy on write.
+pub fn find_overwrite(_: &Path) -> io::Result<Overwrite> {
+    Ok(Overwrite::MayCopy)
 }
 
 /// Each file needs a sync of its own.
