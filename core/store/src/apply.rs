@@ -52,6 +52,7 @@ pub fn apply_batch(
     }
     let mut applier = BatchApplier::new(writer, batch.at, *delays);
     applier.stored_block = batch.stored;
+    applier.bypasses_trash = batch.bypasses_trash;
     applier.ops = &batch.ops;
     for (index, op) in batch.ops.iter().enumerate() {
         applier.op_index = index;
@@ -94,6 +95,8 @@ pub(super) struct BatchApplier<'a> {
     pub(super) at: Timestamp,
     /// The block whose file is known to be on this node.
     pub(super) stored_block: Option<Hash>,
+    /// See [`Batch::bypasses_trash`].
+    pub(super) bypasses_trash: bool,
     ops: &'a [Op],
     /// Index of the current change in `ops`.
     pub(super) op_index: usize,
@@ -111,6 +114,7 @@ impl<'a> BatchApplier<'a> {
             writer,
             at,
             stored_block: None,
+            bypasses_trash: false,
             ops: &[],
             op_index: 0,
             delays,

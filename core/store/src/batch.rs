@@ -26,6 +26,11 @@ pub struct Batch {
     /// All must hold, or nothing changes.
     pub guards: Vec<Guard>,
     pub ops: Vec<Op>,
+    /// The trash records a gap instead of the rows that this batch replaces. Only the node that
+    /// commits the batch [sets it](crate::reserve::SpaceReserve::bypass_trash_if_refusing), and
+    /// only its journal stores it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bypasses_trash: bool,
     /// A block whose file is on this node, and durable with this batch: its first reference need
     /// not queue a fetch. Set where `PeerEffect::StoreBlock` turns into a commit, and by
     /// [`Batch::release_block`].
@@ -36,7 +41,7 @@ pub struct Batch {
 impl Batch {
     /// An unconditional batch.
     pub fn new(at: Timestamp, ops: Vec<Op>) -> Self {
-        Self { shard: 0, at, guards: Vec::new(), ops, stored: None }
+        Self { shard: 0, at, guards: Vec::new(), ops, bypasses_trash: false, stored: None }
     }
 
     /// The batches that record that a row is damaged on this node, unless that is known. Commit

@@ -94,6 +94,12 @@ impl SpaceReserve {
         Ok(Space { available: available.min(space.total), ..space })
     }
 
+    /// While the directory refuses writes, keeps the batch from copying rows into the trash. The
+    /// trash's budget follows the reported space, so it would take the room of the deletions.
+    pub fn bypass_trash_if_refusing(&self, batch: &mut Batch) {
+        batch.bypasses_trash = self.refusals.is_refusing();
+    }
+
     /// Checks that the batch may be committed, and subtracts its estimated size from the free
     /// pages.
     ///
@@ -235,6 +241,17 @@ mod tests {
         assert_eq!(admit(Content::Deleted), Ok(()));
         assert_eq!(reserve.metadata_space(), space);
         assert_eq!(reserve.is_disk_nearly_full(), Ok(true), "so each commit has a checkpoint");
+    }
+
+    #[test]
+    fn batches_bypass_the_trash_only_during_a_refusal() {
+        let reserve = SpaceReserve::new(Arc::new(MemDisk::new()), "meta", None);
+        let mut batch = Batch { bypasses_trash: true, ..Batch::new(Timestamp(0), Vec::new()) };
+        reserve.bypass_trash_if_refusing(&mut batch);
+        assert!(!batch.bypasses_trash, "a peer has no say");
+        reserve.refusals.record_refusal();
+        reserve.bypass_trash_if_refusing(&mut batch);
+        assert!(batch.bypasses_trash);
     }
 
     #[test]

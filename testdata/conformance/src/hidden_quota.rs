@@ -113,6 +113,22 @@ fn full_quota_stops_small_uploads_too_and_is_named_until_it_is_raised() {
 
 #[test]
 #[ignore = "needs root"]
+fn deleted_small_objects_leave_room_for_further_deletions() {
+    let share = Share::create("120M");
+    let daemon = share.start_daemon(&share.path.join("node"));
+    let small: Vec<String> = (0..2400).map(|number| format!("small-{number}")).collect();
+    for key in &small {
+        assert_eq!(upload(&daemon, key, 8192), 200);
+    }
+    let is_stored = |number: &u32| upload(&daemon, &format!("large-{number}"), 1 << 20) == 200;
+    assert!((1..120).contains(&(0..120).take_while(is_stored).count()));
+    for key in small.iter().map(String::as_str).chain(["large-0"]) {
+        assert_eq!(signed::send(&daemon, "DELETE", key, b"").status, 204, "{key}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
 fn node_starts_although_another_program_has_used_up_the_quota() {
     for has_metadata in [true, false] {
         let share = Share::create("60M");

@@ -53,12 +53,14 @@ struct Trash<'a> {
     now: Timestamp,
     switch: TrashSwitch,
     added: u64,
+    is_bypassed: bool,
 }
 
 impl<'a> Trash<'a> {
     fn open(applier: &'a mut BatchApplier<'_>) -> Result<Option<Self>, StoreError> {
         let Some((switch, added)) = read_switch(&*applier.writer)? else { return Ok(None) };
-        Ok(Some(Self { writer: &mut *applier.writer, now: applier.at, switch, added }))
+        let is_bypassed = applier.bypasses_trash;
+        Ok(Some(Self { writer: &mut *applier.writer, now: applier.at, switch, added, is_bypassed }))
     }
 
     /// A snapshot from the future shows that a clock is wrong, and excuses nothing.
@@ -67,16 +69,18 @@ impl<'a> Trash<'a> {
     }
 
     /// Stores an entry, or else records a gap. A block list has no bucket for that, so the undo
-    /// names its object instead.
+    /// names its object instead. A bypass does not refuse lists and manifests, because they are
+    /// dropped minutes after their objects, whose entries they complete.
     fn add_entry(self, entry_key: &[u8], date: Timestamp, value: &[u8]) -> Result<(), StoreError> {
         let added = self.added.saturating_add(weigh(entry_key, value));
         let weight = self.switch.estimate_weight(added);
         let budget = self.switch.budget;
-        if weight > budget - (budget / RESERVED_DIVISOR).min(RESERVED_MAX)
+        let is_refused = self.is_bypassed || weight > budget;
+        if (is_refused || weight > budget - (budget / RESERVED_DIVISOR).min(RESERVED_MAX))
             && let Some(Owner::Bucket(bucket)) = entry::parse_owner(entry_key)
         {
             let gap = self.writer.get(Table::Meta, &entry::gap_key(bucket))?;
-            if gap.is_some() || weight > budget {
+            if gap.is_some() || is_refused {
                 return self.extend_gap(bucket, gap.as_ref(), date);
             }
         }

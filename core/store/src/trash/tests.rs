@@ -159,6 +159,21 @@ fn flood_stays_within_the_budget_and_records_a_gap() {
 }
 
 #[test]
+fn bypass_records_a_gap_and_keeps_the_earlier_entries() {
+    let mut store = create_store(1 << 20, 0);
+    apply_ops(&mut store, [put_op("a", 1), put_op("a", 2)]);
+    let bypassing = Batch { bypasses_trash: true, ..Batch::new(NOW, vec![put_op("a", 3)]) };
+    // The journal replays the encoded batch.
+    let replayed: Batch = ciborium::from_reader(&table::encode(&bypassing)[..]).unwrap();
+    let delays = DeletionDelays { block: Duration::ZERO, tombstone: Duration::ZERO };
+    apply_batch(&replayed, &mut store, &delays).unwrap().assert_applied();
+    assert_eq!(list_page(&store, "", None, 0).coverage.evicted_until, Some(NOW));
+    apply_ops(&mut store, [put_op("a", 4)]);
+    assert_eq!(list_times(&store), [(1, Some(2)), (3, Some(4))]);
+    assert!(has_payload(&store, 1) && !has_payload(&store, 2));
+}
+
+#[test]
 fn listing_pages_by_whole_keys_over_all_shards() {
     let mut store = create_store(1 << 20, 0);
     for name in ["a", "b", "b\0", "b/c", "x", "x\0"] {

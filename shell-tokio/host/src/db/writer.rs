@@ -115,7 +115,7 @@ impl Writer {
     /// batch waits only briefly for its admission.
     pub async fn commit(
         &self,
-        batch: Batch,
+        mut batch: Batch,
         block: Option<Box<StoredBlock>>,
         is_background: bool,
         abandoned: impl Future<Output = ()>,
@@ -127,6 +127,7 @@ impl Writer {
         let (done, outcome) = oneshot::channel();
         let mut abandoned = pin!(maybe_done(abandoned));
         let place = reserve_place(&self.queue, abandoned.as_mut()).await?;
+        self.reserve.bypass_trash_if_refusing(&mut batch);
         let deferred = block.as_ref().and_then(|block| block.deferred.as_ref());
         let block_bytes = deferred.map_or(0, DeferredBlock::stored_len);
         let interest = is_background.then(|| Arc::new(()));
