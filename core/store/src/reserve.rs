@@ -3,20 +3,21 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
 use bytes::Bytes;
 use mews_base::error::PeerError;
 
-use super::{Batch, Op, Table};
+use super::{Batch, Op, Snapshot, StoreError, Table};
 use crate::{
     block::{
         disk::{Disk, DiskError, Space},
         refusal::RefusalWatch,
     },
     table::{
-        self, object,
+        self, key, object,
+        queue::QueueItem,
         upload::{IntentRow, UploadRow},
     },
 };
@@ -35,15 +36,24 @@ pub struct SpaceReserve {
     /// Bytes of the database's file on the disk, as last measured.
     file_bytes: AtomicU64,
     refusals: Arc<RefusalWatch>,
+    /// Whether the last [check](Self::check_cleanup) has found that no cleanup needs the room below
+    /// a hidden floor.
+    is_cleanup_done: AtomicBool,
 }
 
 impl SpaceReserve {
     /// Reserves `reserved_bytes` on the file system of `dir`; by default as much as
     /// [`Space::reserved_bytes`] says.
     pub fn new(disk: Arc<dyn Disk>, dir: &str, reserved_bytes: Option<u64>) -> Self {
-        let (free_page_bytes, file_bytes) = Default::default();
-        let refusals = Arc::new(RefusalWatch::new(dir));
-        Self { disk, dir: dir.to_owned(), reserved_bytes, free_page_bytes, file_bytes, refusals }
+        Self {
+            disk,
+            dir: dir.to_owned(),
+            reserved_bytes,
+            free_page_bytes: AtomicU64::default(),
+            file_bytes: AtomicU64::default(),
+            refusals: Arc::new(RefusalWatch::new(dir)),
+            is_cleanup_done: false.into(),
+        }
     }
 
     /// While the directory refuses writes, only the reserve counts as free, whatever is measured.
@@ -94,6 +104,15 @@ impl SpaceReserve {
         Ok(Space { available: available.min(space.total), ..space })
     }
 
+    /// Call regularly. Below a [hidden floor](RefusalWatch::set_below_floor), tombstones are
+    /// refused only while a cleanup is queued, because nothing else would ever make room for them.
+    /// `has_blocks` says whether a data directory shares the disk.
+    pub fn check_cleanup(&self, rows: &dyn Snapshot, has_blocks: bool) -> Result<(), StoreError> {
+        let is_done = self.refusals.is_below_floor() && !has_queued_cleanup(rows, has_blocks)?;
+        self.is_cleanup_done.store(is_done, Relaxed);
+        Ok(())
+    }
+
     /// While the directory refuses writes, keeps the batch from copying rows into the trash. The
     /// trash's budget follows the reported space, so it would take the room of the deletions.
     pub fn bypass_trash_if_refusing(&self, batch: &mut Batch) {
@@ -115,7 +134,7 @@ impl SpaceReserve {
             let is_full =
                 space.usable_bytes(self.reserved_bytes) == 0 || self.refusals.is_refusing();
             let is_below_floor = space.available < space.reserve_floor(self.reserved_bytes)
-                || self.refusals.is_below_floor();
+                || (self.refusals.is_below_floor() && !self.is_cleanup_done.load(Relaxed));
             if is_below_floor || (stores && is_full) {
                 return Err(PeerError::MetadataFull);
             }
@@ -123,6 +142,34 @@ impl SpaceReserve {
         let taken = batch.ops.iter().map(estimate_op_bytes).sum();
         self.free_page_bytes.update(Relaxed, Relaxed, |free| free.saturating_sub(taken));
         Ok(())
+    }
+}
+
+/// Whether the queue has work that ends with the deletion of blocks. Trashed and parked blocks
+/// count only if they are on the database's disk, because they are not purged for another one.
+fn has_queued_cleanup(rows: &dyn Snapshot, has_blocks: bool) -> Result<bool, StoreError> {
+    let until = (!has_blocks).then(|| key::queue_from(key::TRASHED_FROM));
+    let mut entries = rows.cursor(Table::Queue, &[], until.as_deref())?;
+    while entries.advance()? {
+        // An entry that does not decode never runs.
+        if table::decode(Table::Queue, &entries.value()).is_ok_and(|job| frees_blocks(&job)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn frees_blocks(job: &QueueItem) -> bool {
+    match job {
+        QueueItem::DropData { .. }
+        | QueueItem::DropUpload { .. }
+        | QueueItem::DropPart { .. }
+        | QueueItem::TidyUpload { .. }
+        | QueueItem::Reap { .. } => true,
+        QueueItem::Collect { .. }
+        | QueueItem::Promote { .. }
+        | QueueItem::Fetch { .. }
+        | QueueItem::Follow { .. } => false,
     }
 }
 
@@ -174,11 +221,10 @@ fn stores_data(op: &Op) -> bool {
 mod tests {
     use super::*;
     use crate::{
+        Writer,
         block::disk::MemDisk,
-        table::{
-            object::{Content, Meta, ObjectRow},
-            queue::QueueItem,
-        },
+        map::MapStore,
+        table::object::{Content, Meta, ObjectRow},
     };
     use mews_base::{id::VersionId, time::Timestamp};
 
@@ -267,6 +313,30 @@ mod tests {
         assert_eq!(admit(Op::Reap { block: mews_base::id::Hash::default() }), Ok(()));
         refusals.set_below_floor(false);
         assert_eq!(admit(merge_op(Table::Object, &row)), Ok(()));
+    }
+
+    #[test]
+    fn hidden_floor_stops_tombstones_only_while_a_cleanup_is_queued() {
+        let reserve = SpaceReserve::new(Arc::new(MemDisk::new()), "meta", None);
+        let tombstone = ObjectRow::new(VersionId::default(), Content::Deleted);
+        let deletion = Batch::new(Timestamp(0), vec![merge_op(Table::Object, &tombstone)]);
+        reserve.check_cleanup(&MapStore::default(), true).unwrap();
+        reserve.refusals.record_refusal();
+        reserve.refusals.set_below_floor(true);
+        assert!(reserve.admit(&deletion).is_err(), "the check was before these deletions");
+        let collect = QueueItem::Collect { table: 0, key: vec![], value: vec![], since: None };
+        let reap = QueueItem::Reap { block: mews_base::id::Hash::default() };
+        for (due, job, has_blocks, is_admitted) in [
+            (Timestamp(1), &collect, true, true),
+            (Timestamp(1), &reap, true, false),
+            (key::PARKED_FROM, &reap, false, true),
+            (key::PARKED_FROM, &reap, true, false),
+        ] {
+            let mut rows = MapStore::default();
+            rows.put(Table::Queue, &key::queue_from(due), &table::encode(job)).unwrap();
+            reserve.check_cleanup(&rows, has_blocks).unwrap();
+            assert_eq!(reserve.admit(&deletion).is_ok(), is_admitted, "{job:?} at {due:?}");
+        }
     }
 
     #[test]

@@ -128,6 +128,11 @@ impl BlockStore {
         }
     }
 
+    /// Whether a directory [shares the refusals](Self::share_refusals) of the database.
+    pub fn shares_database_disk(&self) -> bool {
+        self.dirs.dirs.iter().any(|dir| dir.watch.lock().shared_refusals.is_some())
+    }
+
     /// Tries a directory that refuses writes, unless it shares the refusals of the database. Call
     /// on a thread that may hang with the directory.
     pub fn run_trial_if_due(&self, index: usize, now: Instant, trial: &Trial) {

@@ -127,6 +127,7 @@ impl DiskMonitor {
         self.measure_metadata(clock.now().wall);
         repeat("space", CHECK_INTERVAL, move || {
             monitor.measure_metadata(clock.now().wall);
+            monitor.check_cleanup();
             monitor.measure_free_pages(&mut next_page_scan);
             snapshots.close_idle();
         })?;
@@ -168,6 +169,14 @@ impl DiskMonitor {
         self.ballast.adjust();
         let try_data_dirs = || self.files.write_shared_trials(&self.trial);
         self.ballast.run_trial_if_due(now, &self.trial, try_data_dirs);
+    }
+
+    fn check_cleanup(&self) {
+        let has_blocks = self.files.shares_database_disk();
+        let rows = self.db.snapshot();
+        if let Err(error) = rows.and_then(|rows| self.reserve.check_cleanup(&rows, has_blocks)) {
+            log::warn!("cannot tell whether deletions are waiting for their cleanup: {error}");
+        }
     }
 
     /// Waits for no disk.
