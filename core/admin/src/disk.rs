@@ -118,7 +118,7 @@ mod tests {
             total: 0,
             available: 0,
             returns: 0,
-            confirmed_refusals: 0,
+            confirmed_refusals: None,
         };
         let disks = [
             disk("/gone", false, DiskState::Missing),

@@ -135,7 +135,7 @@ pub fn create_disk(path: &str) -> DiskStatus {
         errors: DiskErrors::default(),
         verified_at: Some(Now::default().wall),
         returns: 0,
-        confirmed_refusals: 0,
+        confirmed_refusals: None,
         total: 1 << 40,
         available: 1 << 39,
     }

@@ -96,7 +96,7 @@ fn last_free_pages_of_a_full_database_promise_no_room() {
             has_few_inodes: false,
         };
         let metadata =
-            describe_metadata_dir("/m", &Ok(info), Default::default(), CommitState::Flowing, 0);
+            describe_metadata_dir("/m", &Ok(info), Default::default(), CommitState::Flowing, None);
         assert_eq!(metadata.state, state);
         let (_, mut status) = single_node();
         set_disks(&mut status.nodes[0], &[(DiskState::Ok, TOTAL)]);

@@ -111,7 +111,8 @@ impl Host {
             };
             let is_hung = fault == Some(DirFault::Hung);
             let commits = if is_hung { CommitState::Stalled } else { CommitState::Flowing };
-            let mut status = describe_metadata_dir(METADATA_DIR, &Ok(info), now.wall, commits, 0);
+            let mut status =
+                describe_metadata_dir(METADATA_DIR, &Ok(info), now.wall, commits, None);
             if let Database::Redb(db) = &process.db {
                 db.add_damage_to(&mut status);
             }

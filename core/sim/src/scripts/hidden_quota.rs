@@ -1,7 +1,7 @@
 //! A data disk that reports more room than it has, as under a btrfs quota or in a pool.
 //!
-//! A short refusal must cost no deleted data and raise no problem. A lasting one must be named, and
-//! deletions must end it.
+//! A refusal must be named for as long as it lasts. A short one must cost no deleted data, and
+//! deletions must end a lasting one.
 
 use mews_core::{
     block::refusal::{CONFIRMATION_TIME, TRIAL_INTERVAL},
@@ -80,8 +80,12 @@ fn refuse_briefly(stress: &mut Stress) -> Result<(), String> {
             disk.set_dir_fault("data", None);
         }
         wait(stress, SECOND)?;
-        if let Some(problem) = find_full_disk(stress)? {
-            return Err(format!("a refusal of {seconds} s has raised {problem:?}"));
+        // The disks are reported each second, and only a trial ends the refusal.
+        let problem = find_full_disk(stress)?;
+        let is_missing = problem.is_none() && (1..seconds).contains(&second);
+        let is_stale = problem.is_some() && second > seconds + TRIAL_INTERVAL.as_secs() + 1;
+        if is_missing || is_stale {
+            return Err(format!("{second} s into a refusal of {seconds} s, it has {problem:?}"));
         }
     }
     if stress.cluster.hosts[0].list_block_files(None) != files {

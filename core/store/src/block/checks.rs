@@ -186,7 +186,7 @@ impl BlockStore {
     fn describe_dir(&self, dir: &BlockDir) -> (DiskStatus, Option<FileSystemInfo>) {
         let measured = dir.measured.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let confirmations = dir.watch.find_refusals().count_confirmations();
-        let mut confirmed_refusals = 0;
+        let mut confirmed_refusals = None;
         let seen = dir.watch.lock();
         let (state, cause) = match (seen.describe_absence(), seen.describe_hang(), &measured) {
             (Some(cause), ..) => (DiskState::Missing, Some(cause)),
@@ -198,7 +198,7 @@ impl BlockStore {
             }
             _ if seen.is_failing => (DiskState::Failing, None),
             (.., Some(Ok(info))) if self.refuses_whole_block(info) => (DiskState::Full, None),
-            _ if confirmations > 0 => {
+            _ if confirmations.is_some() => {
                 confirmed_refusals = confirmations;
                 (DiskState::Full, None)
             }
@@ -238,7 +238,7 @@ pub fn describe_metadata_dir(
     measured: &Result<FileSystemInfo, String>,
     at: Timestamp,
     commits: CommitState,
-    confirmed_refusals: u64,
+    confirmed_refusals: Option<u64>,
 ) -> DiskStatus {
     let (state, seen) = match measured {
         _ if commits == CommitState::Stalled => {
@@ -247,7 +247,7 @@ pub fn describe_metadata_dir(
         Err(cause) => (DiskState::Failing, Some(cause.as_str())),
         Ok(info) if !info.writable => (DiskState::Failing, Some(READ_ONLY)),
         Ok(info) if info.space.metadata_room() == 0 => (DiskState::Full, None),
-        Ok(_) if commits == CommitState::WaitingForSpace || confirmed_refusals > 0 => {
+        Ok(_) if commits == CommitState::WaitingForSpace || confirmed_refusals.is_some() => {
             (DiskState::Full, None)
         }
         Ok(_) => (DiskState::Ok, None),

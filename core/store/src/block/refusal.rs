@@ -27,8 +27,8 @@ const TRIAL_FILES: u64 = 4;
 /// The time between two trials of a recent refusal.
 pub const TRIAL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Trials must fail for this long before the disk counts as full. Another program may fill a disk
-/// for a moment, and that must not cost the data of the undo.
+/// Trials must fail for this long before the node purges deleted data. Another program may fill a
+/// disk for a moment, and that must not cost the data of the undo.
 pub const CONFIRMATION_TIME: Duration = Duration::from_mins(1);
 
 /// A disk may stay full for good, and each trial wears it. So from this age of a refusal on, the
@@ -140,8 +140,9 @@ impl RefusalWatch {
     }
 
     /// The failed trials of the present refusal, apart from those in its [`CONFIRMATION_TIME`].
-    pub fn count_confirmations(&self) -> u64 {
-        self.lock().map_or(0, |refusal| refusal.confirmations)
+    /// `None` without a refusal.
+    pub fn count_confirmations(&self) -> Option<u64> {
+        self.lock().map(|refusal| refusal.confirmations)
     }
 
     /// Call about each second during a refusal, always from the same thread.

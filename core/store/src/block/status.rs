@@ -12,8 +12,8 @@ mews_base::named_enum! {
         #[serde(rename = "o")]
         Ok = "ok",
         /// A data disk has no room for a whole block above its reserve. The metadata disk has only
-        /// its reserve left. Either is also full if trials [confirm a refused
-        /// write](super::refusal).
+        /// its reserve left. Either is also full after a [refused
+        /// write](super::refusal), until a trial succeeds.
         #[serde(rename = "u")]
         Full = "full",
         /// It rejects writes for another reason, such as an IO error or a read-only mount.
@@ -115,10 +115,10 @@ pub struct DiskStatus {
     /// Only its own node knows.
     #[serde(skip)]
     pub returns: u64,
-    /// How many trials have [confirmed](super::refusal::RefusalWatch::count_confirmations) that it
-    /// is full, although its file system reports room. Only its own node knows.
+    /// Set if it refuses writes although its file system reports room: how many trials have
+    /// [confirmed](super::refusal::RefusalWatch::count_confirmations) that. Only its own node knows.
     #[serde(skip)]
-    pub confirmed_refusals: u64,
+    pub confirmed_refusals: Option<u64>,
 }
 
 impl DiskStatus {

@@ -91,8 +91,9 @@ pub(super) fn find_shortage(disks: &[(DiskStatus, Option<FileSystemInfo>)]) -> M
         } else if !disk.is_read_only && !disk.state.is_faulty() && info.space.total > 0 {
             let unused = Device { info, is_plainly_full: false, confirmed_refusals: 0 };
             let device = devices.entry(info.device).or_insert(unused);
-            device.is_plainly_full |= disk.state == DiskState::Full && disk.confirmed_refusals == 0;
-            device.confirmed_refusals += disk.confirmed_refusals;
+            device.is_plainly_full |=
+                disk.state == DiskState::Full && disk.confirmed_refusals.is_none();
+            device.confirmed_refusals += disk.confirmed_refusals.unwrap_or(0);
         }
     }
     let size_of = |device: &Device| device.info.used.saturating_add(device.info.space.available);
@@ -244,12 +245,12 @@ mod tests {
         (DiskStatus { state, ..create_disk("/data") }, Some(info))
     }
 
-    /// An empty file system of 100 TiB, whose directory is full if trials have confirmed that.
+    /// An empty file system of 100 TiB, whose directory refuses writes.
     fn measure_pool(confirmed_refusals: u64) -> Measured {
         let (disk, info) = measure_disk(1, 0);
         let space = Space { total: 100 << 40, available: 100 << 40 };
-        let state = if confirmed_refusals > 0 { DiskState::Full } else { DiskState::Ok };
-        let disk = DiskStatus { state, confirmed_refusals, ..disk };
+        let confirmed_refusals = Some(confirmed_refusals);
+        let disk = DiskStatus { state: DiskState::Full, confirmed_refusals, ..disk };
         (disk, info.map(|info| FileSystemInfo { space, ..info }))
     }
 

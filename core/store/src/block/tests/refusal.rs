@@ -48,15 +48,16 @@ fn refusing_directory_takes_no_block_until_a_whole_trial_fits() {
 }
 
 #[test]
-fn refusal_counts_as_full_only_after_a_minute_of_failed_trials() {
+fn refusal_counts_as_full_at_once_and_is_confirmed_after_a_minute_of_failed_trials() {
     let (_, files) = open_refusing_store();
     for second in 0..=70 {
         files.run_trial_if_due(0, at(second), &create_trial());
-        let state = if second < 60 { DiskState::Ok } else { DiskState::Full };
-        assert_eq!(check_state(&files, 0), state, "second {second}");
+        assert_eq!(check_state(&files, 0), DiskState::Full, "second {second}");
+        let (status, _) = files.list_disks().remove(0);
+        assert_eq!(status.confirmed_refusals == Some(0), second < 60, "second {second}");
     }
     let (status, _) = files.list_disks().remove(0);
-    assert_eq!((status.confirmed_refusals, status.available), (2, 1 << 39));
+    assert_eq!((status.confirmed_refusals, status.available), (Some(2), 1 << 39));
 }
 
 #[test]
@@ -83,7 +84,7 @@ fn only_a_lack_of_space_confirms_a_refusal() {
         for second in [0, 60] {
             watch.run_trial_if_due(at(second), || Err(error.clone()));
         }
-        assert_eq!((watch.is_refusing(), watch.count_confirmations()), (is_refusing, 0));
+        assert_eq!(watch.count_confirmations(), is_refusing.then_some(0));
     }
 }
 
@@ -130,10 +131,10 @@ fn metadata_disk_whose_commit_waits_for_space_is_full_not_hung() {
         has_few_inodes: false,
     };
     for (commits, confirmed_refusals, state) in [
-        (CommitState::Flowing, 0, DiskState::Ok),
-        (CommitState::Flowing, 1, DiskState::Full),
-        (CommitState::WaitingForSpace, 0, DiskState::Full),
-        (CommitState::Stalled, 0, DiskState::Hung),
+        (CommitState::Flowing, None, DiskState::Ok),
+        (CommitState::Flowing, Some(0), DiskState::Full),
+        (CommitState::WaitingForSpace, None, DiskState::Full),
+        (CommitState::Stalled, None, DiskState::Hung),
     ] {
         let status =
             describe_metadata_dir("meta", &Ok(info), Timestamp(0), commits, confirmed_refusals);
