@@ -119,6 +119,7 @@ mod tests {
             available: 0,
             returns: 0,
             confirmed_refusals: None,
+            compaction: None,
         };
         let disks = [
             disk("/gone", false, DiskState::Missing),

@@ -49,6 +49,8 @@ macro_rules! features {
 features! {
     /// The report of a backup has the schedule that its runs have shown.
     BackupSchedule = 11,
+    /// The state of a full disk has the space that a compaction of the database would free.
+    DiskCompaction = 11,
 }
 
 /// A compatibility level; see the [module](self).

@@ -136,6 +136,7 @@ pub fn create_disk(path: &str) -> DiskStatus {
         verified_at: Some(Now::default().wall),
         returns: 0,
         confirmed_refusals: None,
+        compaction: None,
         total: 1 << 40,
         available: 1 << 39,
     }

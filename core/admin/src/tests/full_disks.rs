@@ -5,10 +5,13 @@ use mews_cluster::{
     problem::{Subject, code},
     testing::create_disk,
 };
-use mews_store::block::{
-    checks::{CommitState, FileSystemInfo, describe_metadata_dir},
-    disk,
-    status::{DiskState, DiskStatus},
+use mews_store::{
+    block::{
+        checks::{CommitState, FileSystemInfo, describe_metadata_dir, offer_compaction},
+        disk,
+        status::{DiskState, DiskStatus},
+    },
+    redb::Compaction,
 };
 
 use super::{
@@ -64,6 +67,35 @@ fn advice_names_quotas_and_pools_only_if_nothing_else_explains_a_full_disk() {
         let advice = &problems.iter().find(|it| it.code == "disk-full").expect("a problem").advice;
         assert_eq!(advice.contains("quota") && advice.contains("pool"), is_hidden, "{advice}");
         assert!(advice.contains(" on cellar"), "{advice}");
+    }
+}
+
+#[test]
+fn advice_names_the_restart_at_each_full_disk_that_has_a_mostly_free_database() {
+    for (available, device, is_named) in
+        [(RESERVE, 1, true), (TOTAL / 2, 1, true), (RESERVE, 2, false)]
+    {
+        let mut status = three_nodes();
+        set_disks(&mut status.nodes[1], &[(DiskState::Full, available)]);
+        let info = FileSystemInfo {
+            device: 1,
+            change_stamp: 0,
+            space: disk::Space { total: TOTAL, available },
+            used: TOTAL - available,
+            writable: true,
+            lacks_inodes: false,
+            has_few_inodes: false,
+        };
+        let mut disks = [
+            (status.nodes[1].disks.remove(0), Some(FileSystemInfo { device, ..info })),
+            (DiskStatus { is_metadata: true, ..create_disk("/m") }, Some(info)),
+        ];
+        offer_compaction(&mut disks, Compaction { freed_bytes: 49 << 20, needed_bytes: 1 << 20 });
+        status.nodes[1].disks = disks.into_iter().map(|(disk, _)| disk).collect();
+        let problems = cluster::get_status(&status).problems;
+        let advice = &problems.iter().find(|it| it.code == "disk-full").expect("a problem").advice;
+        assert_eq!(advice.contains("restarting cellar"), is_named, "{advice}");
+        assert_eq!(advice.contains("frees about 49"), is_named, "{advice}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! The problems of one disk. The status and the log have the same texts.
 
-use mews_base::size::BLOCK_MAX;
+use mews_base::size::{BLOCK_MAX, BinarySize};
 use mews_store::block::{
     disk::Space,
     status::{DiskErrors, DiskState, DiskStatus},
@@ -19,7 +19,7 @@ pub(crate) fn describe_state(node: &str, disk: &DiskStatus) -> Option<Problem> {
         DiskState::Ok => return None,
         DiskState::Full => {
             let seen = format!("The {} is full and rejects writes.", format_disk(node, disk));
-            return Some(report_full_disk(node, path, seen));
+            return Some(advise_compaction(report_full_disk(node, path, seen), node, disk));
         }
         DiskState::Failing => code::DISK_UNWRITABLE,
         DiskState::Hung => code::DISK_HUNG,
@@ -60,7 +60,21 @@ pub(crate) fn describe_hidden_limit(node: &str, disk: &DiskStatus) -> Option<Pro
         "Look on {node} for a quota on that folder or on its owner, or for a full disk in a pool \
          such as mergerfs. {remedy}"
     );
-    Some(code::DISK_FULL.report(Subject::Disk(disk.path.clone()), seen).with_step(step))
+    let problem = code::DISK_FULL.report(Subject::Disk(disk.path.clone()), seen).with_step(step);
+    Some(advise_compaction(problem, node, disk))
+}
+
+/// Adds the restart to the advice, because deletions do not shrink the file of the database.
+fn advise_compaction(problem: Problem, node: &str, disk: &DiskStatus) -> Problem {
+    let Some(compaction) = disk.compaction else { return problem };
+    let step = format!(
+        "{} Most of the metadata database is unused, so restarting {node} frees about {}. To do \
+         that, the restart needs {} of free space there.",
+        problem.advice,
+        BinarySize(compaction.freed_bytes),
+        BinarySize(compaction.needed_bytes)
+    );
+    problem.with_step(step)
 }
 
 pub(crate) fn describe_errors(node: &str, disk: &DiskStatus) -> Option<Problem> {

@@ -13,6 +13,7 @@ use super::{
     status::{DiskErrors, DiskState, DiskStatus, SyncCounts},
     watch::{Access, DiskCall},
 };
+use crate::redb::Compaction;
 
 const READ_ONLY: &str = "its file system is read-only";
 
@@ -216,6 +217,7 @@ impl BlockStore {
             verified_at: seen.verified_at,
             total: info.map_or(0, |info| info.space.total),
             available: info.map_or(0, |info| info.space.available),
+            compaction: None,
             returns: seen.returns,
             confirmed_refusals,
         };
@@ -230,6 +232,15 @@ pub enum CommitState {
     /// The disk answers, but keeps refusing the writes of a commit.
     WaitingForSpace,
     Stalled,
+}
+
+/// Names the compaction at each full disk that would gain its space.
+pub fn offer_compaction(disks: &mut [(DiskStatus, Option<FileSystemInfo>)], offer: Compaction) {
+    let database = disks.iter().find(|(disk, _)| disk.is_metadata).and_then(|(_, info)| *info);
+    for (disk, info) in disks {
+        let is_shared = info.zip(database).is_some_and(|(own, other)| own.device == other.device);
+        disk.compaction = (is_shared && disk.state == DiskState::Full).then_some(offer);
+    }
 }
 
 /// The state of the metadata directory, from a measurement at this time.
@@ -264,6 +275,7 @@ pub fn describe_metadata_dir(
         verified_at: measured.is_ok().then_some(at),
         total,
         available,
+        compaction: None,
         returns: 0,
         confirmed_refusals,
     }

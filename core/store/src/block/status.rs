@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use mews_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::redb::Compaction;
+
 mews_base::named_enum! {
     /// What real IO has shown. The names appear in the Admin API and in metrics.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +113,9 @@ pub struct DiskStatus {
     pub total: u64,
     #[serde(rename = "a")]
     pub available: u64,
+    /// Set for a full disk that has the database, if a restart would shrink that.
+    #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
+    pub compaction: Option<Compaction>,
     /// How often this process has found the directory back after an absence, or replaced by a copy.
     /// Only its own node knows.
     #[serde(skip)]

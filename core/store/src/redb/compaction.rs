@@ -2,6 +2,7 @@
 
 use ::redb::{CompactionMode, ReadableTableMetadata};
 use mews_base::size::BinarySize;
+use serde::{Deserialize, Serialize};
 
 use super::{Db, OpenError, catch_redb_panic, is_page_damage};
 use crate::{Snapshot, StoreError, Table};
@@ -37,11 +38,13 @@ pub enum Overwrite {
 }
 
 /// The compaction of a database that is mostly free.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compaction {
     /// The bytes of the file's free pages.
+    #[serde(rename = "f")]
     pub freed_bytes: u64,
     /// The free space that it needs meanwhile.
+    #[serde(rename = "n")]
     pub needed_bytes: u64,
 }
 

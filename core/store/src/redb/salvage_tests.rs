@@ -483,6 +483,7 @@ fn only_a_page_that_fails_again_is_damaged() {
         available: 0,
         returns: 0,
         confirmed_refusals: None,
+        compaction: None,
     };
     db.add_damage_to(&mut status);
     assert_eq!((status.errors.read, status.errors.checksum), (1, 0));

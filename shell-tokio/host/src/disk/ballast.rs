@@ -130,6 +130,17 @@ impl Ballast {
         })
     }
 
+    /// The further bytes that must be free before the ballast is whole again.
+    pub(crate) fn count_missing_bytes(&self) -> io::Result<u64> {
+        if self.has_half(DELETION_HALF)? {
+            return Ok(0);
+        }
+        let (space, _) = (self.read_room)(&self.meta)?;
+        // It returns only above the reserve, which the reported space has under a hidden limit.
+        let reserve = if self.refusals.is_refusing() { 0 } else { space.reserved_bytes(None) };
+        Ok(reserve + count_ballast_bytes(space))
+    }
+
     /// Frees the ballast if the disk is full, and restores it once there is plenty of room. During
     /// a refusal, only a trial restores it.
     pub(crate) fn adjust(&self) {

@@ -1,6 +1,7 @@
 //! Checks regularly how much space the node's disks have, and whether they can be written.
 
 use std::{
+    error::Error,
     fs, io,
     os::unix::fs::MetadataExt,
     path::Path,
@@ -11,7 +12,7 @@ use std::{
 
 use mews_core::{
     block::{
-        checks::{CommitState, FileSystemInfo, describe_metadata_dir},
+        checks::{CommitState, FileSystemInfo, describe_metadata_dir, offer_compaction},
         disk,
         files::BlockStore,
         refusal::{TRIAL_BYTES, Trial},
@@ -19,7 +20,10 @@ use mews_core::{
     daemon::{plan, setup::Setup, startup::StartupError},
     node::gossip::DiskReport,
     seed::Seed,
-    store::{redb::Db, reserve::SpaceReserve},
+    store::{
+        redb::{Compaction, Db, Overwrite},
+        reserve::SpaceReserve,
+    },
     time::{self, Timestamp},
 };
 use rustix::fs::StatVfsMountFlags;
@@ -31,6 +35,7 @@ use crate::{
     mutex::Mutex,
     runtime::Runtime,
     start::machine::random_bytes,
+    system,
 };
 
 /// Turns off the warning `nearly-full` for disks, so that tests do not depend on the disk of their
@@ -63,6 +68,8 @@ pub struct DiskMonitor {
     trial: Trial,
     /// The last measurement of the metadata directory, with the free pages of the database.
     measured: Mutex<Option<(Result<FileSystemInfo, String>, Timestamp)>>,
+    /// What a restart would do to the database, while its disk is nearly full.
+    compaction: Mutex<Option<Compaction>>,
 }
 
 /// Starts a thread that does some work now, and then after each pause, for ever.
@@ -106,6 +113,7 @@ impl DiskMonitor {
             ballast: Arc::clone(ballast),
             trial: Trial { seed: Seed::new(random_bytes()?), bytes },
             measured: Mutex::default(),
+            compaction: Mutex::default(),
         }))
     }
 
@@ -189,6 +197,9 @@ impl DiskMonitor {
             self.db.add_damage_to(&mut status);
             disks.push((status, measured.ok()));
         }
+        if let Some(compaction) = *self.compaction.lock() {
+            offer_compaction(&mut disks, compaction);
+        }
         let mut report = DiskReport::summarize(disks);
         if std::env::var_os(NO_WARNING_VARIABLE).is_some() {
             report.fills.clear();
@@ -217,24 +228,36 @@ impl DiskMonitor {
         *self.measured.lock() = Some((measured, now));
     }
 
-    /// Measures the free space inside the database, if its file system has nothing free but the
-    /// reserve.
+    /// Measures the free space inside the database, if its file system is nearly full.
     fn measure_free_pages(&self, next_page_scan: &mut Instant) {
-        // Free pages end no refusal.
-        if self.ballast.refusals.is_refusing() {
-            return;
-        }
-        if !self.reserve.is_disk_full().unwrap_or(false) || Instant::now() < *next_page_scan {
+        if !self.reserve.is_disk_nearly_full().unwrap_or(false) {
+            *self.compaction.lock() = None;
             return;
         }
         let began = Instant::now();
-        match measure_database(&self.db, &Path::new(&self.meta).join(plan::DATABASE)) {
-            Ok((file, used)) => self.reserve.set_file_usage(file, used),
-            Err(error) => {
-                log::warn!("cannot measure the free space inside the metadata database: {error}")
-            }
+        if began < *next_page_scan {
+            return;
+        }
+        if let Err(error) = self.scan_pages() {
+            log::warn!("cannot measure the free space inside the metadata database: {error}");
         }
         *next_page_scan = Instant::now() + began.elapsed() * SCAN_PAUSE_FACTOR;
+    }
+
+    fn scan_pages(&self) -> Result<(), Box<dyn Error>> {
+        let meta = Path::new(&self.meta);
+        let len = measure_allocated(&meta.join(plan::DATABASE))?;
+        // Free pages end no refusal.
+        if !self.ballast.refusals.is_refusing() && self.reserve.is_disk_full()? {
+            self.reserve.set_file_usage(len, self.db.used_bytes()?);
+        }
+        let overwrite = system::find_overwrite(meta)?;
+        let mut compaction = self.db.plan_compaction(len, overwrite)?;
+        if let Some(compaction) = compaction.as_mut().filter(|_| overwrite == Overwrite::MayCopy) {
+            compaction.needed_bytes += self.ballast.count_missing_bytes()?;
+        }
+        *self.compaction.lock() = compaction;
+        Ok(())
     }
 }
 
@@ -260,13 +283,6 @@ impl StallWatch {
         }
         if self.stalled_until > Some(now) { CommitState::Stalled } else { CommitState::Flowing }
     }
-}
-
-/// Bytes that the database has allocated on the disk, and those that it uses.
-fn measure_database(db: &Db, file: &Path) -> Result<(u64, u64), String> {
-    let allocated = measure_allocated(file).map_err(|error| error.to_string())?;
-    let used = db.used_bytes().map_err(|error| error.to_string())?;
-    Ok((allocated, used))
 }
 
 /// The bytes that can be written to a directory without touching the default reserve.

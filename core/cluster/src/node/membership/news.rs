@@ -135,6 +135,7 @@ fn round_figures(mut info: NodeInfo, announced: &NodeInfo) -> NodeInfo {
         disk.total = 0;
         disk.available = 0;
         disk.verified_at = None;
+        disk.compaction = None;
     }
     for line in &mut info.network.lines {
         line.rtt_micros = line.rtt_micros.map(|_| 0);
