@@ -22,6 +22,8 @@ COPY --from=build --chown=65532:65532 /out/ /
 USER 65532:65532
 # Docker's default, and the root for `docker exec NAME mews`.
 ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/
+# An empty volume gets a new store. That is wrong in a cluster, so `mews node invite` asks for `false`.
+ENV MEWS_CREATE_STORE=true
 VOLUME /var/lib/mews
 # S3 and websites. Other nodes (3901) and the console (3903) are let in by name: `-p 127.0.0.1:3903:3903`.
 EXPOSE 3900 3902

@@ -40,10 +40,11 @@ case $arch in
   armv*) platform="$platform,\"variant\":\"${arch#arm}\"" ;;
 esac
 ports=$(of EXPOSE | sed 's|[0-9]\{1,\}|"&/tcp":{}|g; s/ /,/g')
+variables=$(of ENV | sed 's/.*/"&"/' | paste -s -d , -)
 health=$(of HEALTHCHECK | sed 's/.* CMD \[/["CMD", /')
 cat > "$work/config" <<JSON
 {$platform,"created":"$(date -u -d "@$SOURCE_DATE_EPOCH" +%FT%TZ)","config":{"User":"$(of USER)","Entrypoint":$(of ENTRYPOINT),"Cmd":$(of CMD),"ExposedPorts":{$ports},
-"Env":["$(of ENV)"],"Volumes":{"$(of VOLUME)":{}},"Healthcheck":{"Test":$health,"Interval":10000000000,"StartPeriod":10000000000}},
+"Env":[$variables],"Volumes":{"$(of VOLUME)":{}},"Healthcheck":{"Test":$health,"Interval":10000000000,"StartPeriod":10000000000}},
 "rootfs":{"type":"layers","diff_ids":["sha256:$layer"]}}
 JSON
 config=$(blob "$work/config")

@@ -160,6 +160,7 @@ class Container(Form):
         machine.write("compose.yaml", re.sub(r"    environment:\n(      .*\n)+", variables, machine.read("compose.yaml")))
 
     def prepare_for_cluster(self, machine):
+        machine.run_refused("mews node invite --address home.example.org", "MEWS_CREATE_STORE")
         self.use_cluster_variables(machine)
         self.start(machine)
 

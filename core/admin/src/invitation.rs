@@ -22,6 +22,11 @@ const DAY_SECS: u64 = 24 * 3600;
 const DAYS_MAX: u64 = 30;
 const NODES_MAX: u16 = 100;
 
+const STORE_CREATION_ADVICE: &str = "If this container ever starts with an empty volume, it creates \
+    a second, empty store instead of rejoining the cluster. In its Compose file, set \
+    `MEWS_CREATE_STORE: \"false\"` under `environment`, remove MEWS_ACCESS_KEY, MEWS_SECRET_KEY and \
+    MEWS_BUCKETS, and run `docker compose up -d`. Existing keys and buckets stay.";
+
 pub(super) async fn create(
     cx: &Cx,
     request: Option<InvitationRequest>,
@@ -34,6 +39,14 @@ pub(super) async fn create(
         return Err(AdminError::invalid(format!(
             "an invitation admits 1 to {NODES_MAX} nodes, and lasts from a second to {DAYS_MAX} \
              days"
+        )));
+    }
+    // A cluster is only warned, even its last survivor, because the new node may be a replacement.
+    let is_single_node = status.lineage.members().len() == 1 && !status.lineage.has_recovery();
+    if is_single_node && control_trust(cx, TrustCommand::Read).await?.creates_store {
+        return Err(AdminError::invalid(format!(
+            "cannot invite nodes while MEWS_CREATE_STORE is true. {STORE_CREATION_ADVICE} Then \
+             repeat the invitation"
         )));
     }
     let address = choose_address(cx, &status, address).await?;
@@ -96,9 +109,11 @@ async fn save_invitation(
     let token = JoinToken { node: cx.view().node, address: address.clone(), secret }.encode();
     let trust = control_trust(cx, TrustCommand::Read).await?;
     let outside = trust.file.outside_address.as_deref();
+    let local = warn_of_local_address(&address, trust.configured_address.as_deref(), outside);
+    let creation = trust.creates_store.then(|| STORE_CREATION_ADVICE.to_owned());
     Ok(api::CreateInvitationResponse {
         token,
-        warning: warn_of_local_address(&address, trust.configured_address.as_deref(), outside),
+        warning: local.into_iter().chain(creation).reduce(|first, next| format!("{first} {next}")),
         address,
         invitation: describe_invitation(&invitation, created),
         replaces,

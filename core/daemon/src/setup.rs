@@ -196,6 +196,9 @@ pub struct QuickstartResources {
     pub minio_key: Option<Result<KeyPair, String>>,
     /// See [`QuickstartOptions::is_restart`](quickstart::QuickstartOptions::is_restart).
     pub is_restart: bool,
+    /// `MEWS_CREATE_STORE=true`, as in the image: this command also runs on an empty volume, without
+    /// an operator who has asked for a new store.
+    pub creates_store_unasked: bool,
 }
 
 impl From<Quickstart> for Setup {
@@ -238,6 +241,7 @@ impl From<Quickstart> for Setup {
             webhooks: Vec::new(),
             config: quickstart::default_config(),
             quickstart: Some(QuickstartResources {
+                creates_store_unasked: false,
                 buckets,
                 key,
                 minio_key: None,

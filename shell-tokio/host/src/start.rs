@@ -148,7 +148,7 @@ pub async fn run_quickstart<R: Runtime>(
     host: &Arc<Host<R>>,
     promise: &QuickstartResources,
 ) -> Result<Option<QuickstartOutcome>, StartupError> {
-    let QuickstartResources { buckets, key, minio_key, is_restart } = promise.clone();
+    let QuickstartResources { buckets, key, minio_key, is_restart, .. } = promise.clone();
     let wanted = QuickstartOptions {
         buckets,
         key,

@@ -77,6 +77,36 @@ fn start_without_a_command_creates_no_store(binary: &Path) {
 }
 
 #[test]
+#[ignore = "runs a cluster"]
+fn container_that_would_create_a_second_store_invites_nobody_until_it_is_in_a_cluster() {
+    let binary = programs::mewsd();
+    let mut home = Daemon::start_with(&binary, &[("MEWS_CREATE_STORE", "true")]);
+    let invite = |home: &Daemon, status| {
+        let dir = home.dir().display().to_string();
+        let words = ["--dir", &dir, "node", "invite", "--address", "127.0.0.1"];
+        let output = run_to_exit(&programs::mews(), &words);
+        assert_eq!(output.status.code(), Some(status), "{output:?}");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+    let edit = "`MEWS_CREATE_STORE: \"false\"`";
+    assert!(invite(&home, 1).contains(edit));
+
+    home.set_env(&[("MEWS_CREATE_STORE", "")]);
+    home.restart();
+    assert!(!invite(&home, 0).contains(edit));
+    let _others = ["parents", "office"].map(|name| {
+        let token = create_invitation(&home);
+        let words = add_ports(&["join", &token, "--name", name, "--rpc-addr", ANY_PORT]);
+        launch_daemon(&binary, &create_dir(), &words)
+    });
+    wait_until(&home, || call_ok(&home, "GET GetClusterStatus", None)["completeCopies"] == 3);
+    home.set_env(&[("MEWS_CREATE_STORE", "true")]);
+    home.restart();
+    let warned = invite(&home, 0);
+    assert!(warned.contains(edit) && warned.contains("mewsd join"), "{warned}");
+}
+
+#[test]
 fn refused_first_start_leaves_no_folder() {
     let binary = programs::mewsd();
     let mut home = Daemon::start(&binary);

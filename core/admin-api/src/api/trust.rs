@@ -26,7 +26,7 @@ pub struct CreateInvitationResponse {
     /// The node whose name and zone the new machine inherits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<ReplacedNodeResp>,
-    /// Set if `address` works only in the local network: what that means for a machine that moves.
+    /// Set if `address` works only in the local network, or with `MEWS_CREATE_STORE=true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }

@@ -167,6 +167,11 @@ impl Node {
         self.trust.loopback_option = Some(option);
     }
 
+    /// Reports that this node would create a new store if it started with an empty volume.
+    pub fn record_store_creation(&mut self) {
+        self.trust.creates_store = true;
+    }
+
     /// The node's keys, with its present secrets: see [`Identity::preferred_secrets`].
     pub fn complete_identity(&self, keys: &Identity, is_incoming: bool) -> Identity {
         let file = self.cluster.membership.keyring.file();

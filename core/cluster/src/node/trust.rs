@@ -80,7 +80,14 @@ impl Command for TrustCommand {
         let port = node.cluster.membership.info.port;
         let configured_address = node.trust.configured_address.clone();
         let file = state.file().clone();
-        Ok(TrustReport { file, is_saved: state.is_saved(), port, configured_address })
+        let creates_store = node.trust.creates_store;
+        Ok(TrustReport {
+            file,
+            is_saved: state.is_saved(),
+            port,
+            configured_address,
+            creates_store,
+        })
     }
 }
 
@@ -93,6 +100,8 @@ pub struct TrustReport {
     pub port: Option<u16>,
     /// `rpc_public_addr`.
     pub configured_address: Option<String>,
+    /// See [`Node::record_store_creation`].
+    pub creates_store: bool,
 }
 
 struct Guest {
@@ -109,6 +118,7 @@ pub(super) struct Trust {
     configured_address: Option<String>,
     /// The option that binds the node to loopback, if any.
     pub(super) loopback_option: Option<&'static str>,
+    pub(super) creates_store: bool,
     guests: BTreeMap<LinkId, Guest>,
 }
 

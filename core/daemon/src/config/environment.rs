@@ -77,6 +77,9 @@ pub fn apply_environment(
         read_node_secrets(&mut reader, &secrets, None, None);
     setup.memory_limit = read_memory_limit(&mut reader, &source, None);
     apply_public_address(&mut reader, &source, setup);
+    if let Some(wanted) = &mut setup.quickstart {
+        wanted.creates_store_unasked = read_env("MEWS_CREATE_STORE").is_some_and(|it| it == "true");
+    }
     if let Some(wanted) = setup.quickstart.as_mut().filter(|wanted| wanted.key.is_none()) {
         wanted.minio_key = read_minio_key(&secrets);
     } else if variables
@@ -207,6 +210,14 @@ mod tests {
         };
         apply_environment(&mut setup, &variables, &read_file).map_err(|all| all.join("\n"))?;
         Ok(setup)
+    }
+
+    #[test]
+    fn only_the_explicit_variable_marks_a_store_as_created_unasked() {
+        for (value, expected) in [("true", true), ("", false)] {
+            let setup = start_with(&[("MEWS_CREATE_STORE", value)]).unwrap();
+            assert_eq!(setup.quickstart.unwrap().creates_store_unasked, expected, "{value:?}");
+        }
     }
 
     #[test]

@@ -226,6 +226,9 @@ impl StoreDir {
         if bound.rpc.ip().is_loopback() && !setup.opens_rpc_on_invitation {
             node.record_loopback_option(setup.rpc.option);
         }
+        if setup.quickstart.as_ref().is_some_and(|it| it.creates_store_unasked) {
+            node.record_store_creation();
+        }
         if let Some(copies) = node.find_replication_mismatch().filter(|_| {
             setup.quickstart_dir.is_none()
                 && file.inviter.is_none()
