@@ -73,9 +73,13 @@ def wait_for_daily_snapshot(machine):
     """The first one that has the photo. A later one replaces it only after a day."""
     for value in ("off", "on"):
         machine.run(f"mews worker set metadata-daily-snapshot {value} --yes")
+    wait_until("a daily snapshot exists", lambda: list_daily_snapshots(machine))
+    return list_daily_snapshots(machine)[-1]
+
+
+def list_daily_snapshots(machine):
     folder = machine.folder / "mews-data/data/metadata-snapshots"
-    wait_until("a daily snapshot exists", lambda: list(folder.glob("*-daily/db.redb")))
-    return next(folder.glob("*-daily")).name
+    return sorted(file.parent.name for file in folder.glob("*-daily/db.redb"))
 
 
 def undelete_bucket(folder, programs):
@@ -115,6 +119,7 @@ def join_homes(machines, join):
 def rebuild_metadata_by_joins(folder, programs):
     start, restore, join = REBUILD
     *restore, adopt = restore.splitlines()
+    restore_own, join = join.splitlines()
     with Network(folder, programs, HOMES) as machines:
         home = machines[0]
         home.start("mewsd quickstart")
@@ -122,6 +127,7 @@ def rebuild_metadata_by_joins(folder, programs):
         store_photo(machines, "photos")
         home.run(f"{AWS} cp --sse AES256 cat.jpg s3://photos/secret.jpg")
         snapshot = wait_for_daily_snapshot(home)
+        wait_until("each node has a daily snapshot", lambda: all(map(list_daily_snapshots, machines)))
         key = home.read("mews-data/meta/encryption_key")
         for machine in machines:
             machine.stop()
@@ -132,6 +138,8 @@ def rebuild_metadata_by_joins(folder, programs):
         home.run_refused(f"{start.strip()} {ports}", snapshot)
         home.run("\n".join(restore).replace("SNAPSHOT", snapshot))
         home.start(adopt)
+        for machine in machines[1:]:
+            machine.run(restore_own.replace("OWN_SNAPSHOT", list_daily_snapshots(machine)[-1]))
         join_homes(machines, join)
         wait_for_photo(machines[2])
         wait_for_photo(machines[2], "photos/secret.jpg")
@@ -160,7 +168,8 @@ def rebuild_metadata(folder, programs):
             if is_restored_late:
                 wait_for_health(home)
                 home.stop()
-                home.run(restore)
+                home.run_refused(restore, "--force")
+                home.run(restore.replace("--from", "--force --from"))
                 home.start(adopt)
                 wait_until("the photo is held back", lambda: home.list_choices("restore"))
                 home.run_refused("mews node confirm deletion", "photos/cat.jpg")

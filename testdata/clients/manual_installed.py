@@ -94,8 +94,11 @@ class Story:
         """Returns the name of a new daily snapshot."""
         for value in ("off", "on"):
             machine.run(f"mews worker set metadata-daily-snapshot {value}")
+        return wait_until("a daily snapshot", lambda: self.list_daily_snapshots(machine))[0]
+
+    def list_daily_snapshots(self, machine):
         folder = self.form.locate_node(machine) / "data/metadata-snapshots"
-        return wait_until("a daily snapshot", lambda: list(folder.glob("*-daily/db.redb")))[0].parent.name
+        return sorted(file.parent.name for file in folder.glob("*-daily/db.redb"))
 
     def take_inline(self, command):
         assert f"`{command}`" in self.page.text, f"disasters.md lacks {command}"
@@ -202,6 +205,7 @@ class Story:
         form, home = self.form, self.home
         home.run(f"{AWS} cp --sse AES256 cat.jpg s3://photos/secret.jpg")
         self.wait_for_next_day(home)
+        wait_until("each node has a daily snapshot", lambda: all(map(self.list_daily_snapshots, self.list_machines())))
         for machine in self.list_machines():
             form.stop(machine)
             shutil.rmtree(form.locate_node(machine) / "meta")
@@ -210,8 +214,9 @@ class Story:
         home.run(restore.replace("SNAPSHOT", snapshot))
         form.run_once(home, adopt)
         (token,) = find_tokens(home.run(Page("cluster.md").take("node invite")))
-        join = self.page.take("mewsd join").replace("TOKEN", token)
+        restore, join = self.page.take("mewsd join").replace("TOKEN", token).splitlines()
         for machine in (self.parents, self.office):
+            machine.run(restore.replace("OWN_SNAPSHOT", self.list_daily_snapshots(machine)[-1]))
             form.run_once(machine, join)
         self.wait_for_copies()
         for name in ("cat.jpg", "secret.jpg"):

@@ -211,7 +211,8 @@ struct RestoreArgs {
     /// from standard input
     #[argh(option, arg_name = "file")]
     encryption_key_file: Option<String>,
-    /// restore a snapshot of another cluster even if the other nodes may lack this node's writes
+    /// restore a snapshot of another cluster, although this node may have the only copy of writes
+    /// to its present one
     #[argh(switch)]
     force: bool,
 }

@@ -446,18 +446,20 @@ pub fn no_upgrade_snapshot(reason: &str) -> String {
 }
 
 /// The output of a restore, with the next steps.
-pub fn restored_message(from: &str, aside: Option<&str>) -> String {
+pub fn restored_message(from: &str, aside: Option<&str>, is_foreign: bool) -> String {
     let kept = aside.map(|aside| {
         format!(
             "The previous database was moved to {aside}. To undo this restore, restore that file.\n"
         )
     });
-    format!(
-        "Restored the metadata database from {from}.\n\
-         {}Start the daemon now. A node of a cluster fetches later changes from the other nodes. \
-         On a single node, they are lost.\n",
-        kept.unwrap_or_default(),
-    )
+    let next = if is_foreign {
+        "Start the daemon once with --adopt-data. If this node has yet to join a cluster that you \
+         have created anew, run `mewsd join TOKEN --adopt-data` instead."
+    } else {
+        "Start the daemon now. A node of a cluster fetches later changes from the other nodes. On \
+         a single node, they are lost."
+    };
+    format!("Restored the metadata database from {from}.\n{}{next}\n", kept.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -68,8 +68,6 @@ pub const JOINED_FILE: &str = "joined";
 pub const JOINING_FILE: &str = "joining";
 /// In the metadata directory: a [`LastStart`](crate::folder::LastStart).
 pub const LAST_START_FILE: &str = "last-start";
-/// In the metadata directory of a node with peers: a [`LastStop`](crate::restore::LastStop).
-pub const LAST_STOP_FILE: &str = "last-stop";
 /// The files of the history, in the metadata directory.
 pub const HISTORY_DIR: &str = "history";
 

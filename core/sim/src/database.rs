@@ -25,7 +25,10 @@ use mews_core::store::{
     recent::RecentChanges,
     redb::{Db, Format, OpenError},
     snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},
-    table,
+    table::{
+        self,
+        origin::{RESTORED_KEY, RestoredRow},
+    },
 };
 
 use crate::{disk_image::DiskImage, rng::Rng};
@@ -303,17 +306,19 @@ impl DatabaseDisk {
     ///
     /// # Errors
     /// It is not a sound database.
-    pub fn mark_as_copy(&self) -> Result<(), String> {
+    pub fn mark_as_copy(&self, restored: Option<&RestoredRow>) -> Result<(), String> {
         match self.engine {
-            Engine::Redb => {
-                copy::adopt_as_copy(self.disk_image.open(), None).map_err(|error| error.to_string())
-            }
+            Engine::Redb => copy::adopt_as_copy(self.disk_image.open(), restored)
+                .map_err(|error| error.to_string()),
             Engine::Map => {
                 let store = &mut self.lock_tables().store;
                 let mut mark = || {
                     if store.get(Table::Meta, OWN_SNAPSHOTS_KEY)?.is_some() {
                         let none = table::encode(&Vec::<OwnSnapshot>::new());
                         store.put(Table::Meta, OWN_SNAPSHOTS_KEY, &none)?;
+                    }
+                    if let Some(restored) = restored {
+                        store.put(Table::Meta, RESTORED_KEY, &table::encode(restored))?;
                     }
                     store.put(Table::Meta, COPY_MARKER_KEY, b"1")
                 };

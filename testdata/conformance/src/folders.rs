@@ -269,7 +269,7 @@ fn cluster_without_any_metadata_returns_without_configuration_files() {
 
 #[test]
 #[ignore = "runs a cluster"]
-fn newer_snapshots_are_named_and_restored_one_at_a_time() {
+fn snapshots_are_restored_before_the_join_and_only_by_force_afterwards() {
     let binary = programs::mewsd();
     let dirs = [create_dir(), create_dir(), create_dir()];
     let read_status = |home: &Daemon| call_ok(home, "GET GetClusterStatus", None);
@@ -285,11 +285,12 @@ fn newer_snapshots_are_named_and_restored_one_at_a_time() {
         [home, parents, office]
     };
     let locate = |node: usize, name: &str| dirs[node].path().join(plan::META_DIR).join(name);
-    let restore = |node: usize, status: i32| {
+    let restore = |node: usize, options: &[&str], status: i32| {
         let snapshots = fs::read_dir(locate(node, plan::SNAPSHOTS_DIR)).expect("it exists");
         let from = snapshots.flatten().next().expect("one").path().display().to_string();
         let dir = dirs[node].path().display().to_string();
-        expect_exit(&binary, &["restore", "--dir", &dir, "--from", &from], status)
+        let words = [&["restore", "--dir", &dir, "--from", &from], options].concat();
+        expect_exit(&binary, &words, status)
     };
 
     let key = ["--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY];
@@ -305,8 +306,9 @@ fn newer_snapshots_are_named_and_restored_one_at_a_time() {
         fs::create_dir(locate(node, "")).expect("created");
         fs::rename(snapshots, locate(node, plan::SNAPSHOTS_DIR)).expect("moved");
     }
-    restore(0, 0);
-    let [home, mut parents, mut office] = start_cluster(&[], &["--adopt-data"]);
+    restore(0, &[], 0);
+    restore(1, &[], 0);
+    let [home, parents, mut office] = start_cluster(&[], &["--adopt-data"]);
     assert_eq!(signed::put(&home, "new", b"after the loss").status, 200);
     let wait_for_names = |names: [bool; 2]| {
         wait_until(&home, || {
@@ -314,30 +316,15 @@ fn newer_snapshots_are_named_and_restored_one_at_a_time() {
             ["parents (2", "office (2"].map(|name| problems.contains(name)) == names
         });
     };
-    let wait_for_copies = |node: &Daemon| {
-        wait_until(node, || read_status(node)["completeCopies"] == 3);
-    };
-    wait_for_names([true, true]);
+    wait_for_names([false, true]);
 
-    parents.kill();
-    assert!(restore(1, 1).contains("did not stop cleanly"));
-    parents = launch_daemon(&binary, &dirs[1], &[]);
-    wait_for_copies(&parents);
-    assert!(parents.terminate().success());
-    restore(1, 0);
-    wait_until(&office, || read_status(&office)["completeCopies"] != 3);
+    wait_until(&parents, || read_status(&parents)["completeCopies"] == 3);
     assert!(office.terminate().success());
     let database = fs::read(locate(2, plan::DATABASE)).expect("it exists");
-    let refusal = restore(2, 1);
-    assert!(refusal.contains("stopped: parents (") && refusal.contains("--force"), "{refusal}");
+    let refusal = restore(2, &[], 1);
+    assert!(refusal.contains("another cluster") && refusal.contains("--force"), "{refusal}");
     assert!(fs::read(locate(2, plan::DATABASE)).expect("it exists") == database);
-
-    let _parents = launch_daemon(&binary, &dirs[1], &["--adopt-data"]);
-    office = launch_daemon(&binary, &dirs[2], &[]);
-    wait_for_copies(&office);
-    wait_for_names([false, true]);
-    assert!(office.terminate().success());
-    restore(2, 0);
+    restore(2, &["--force"], 0);
     office = launch_daemon(&binary, &dirs[2], &["--adopt-data"]);
     wait_for_names([false, false]);
     wait_until(&office, || signed::get(&office, "new").body == b"after the loss");

@@ -76,8 +76,10 @@ pub(super) fn name_snapshots(status: &Status, problem: &Problem, mut remedy: Rem
     }
     let mut advice = format!(
         "These nodes have an unrestored snapshot of the earlier cluster, which may contain missing \
-         objects: {}. Keep clients away. Then, on one node at a time, stop the daemon, run `mewsd \
-         restore --from SNAPSHOT`, and start it once with `--adopt-data`.",
+         objects: {}. Keep clients away. Then, for one node at a time: wait until `mews node list` \
+         shows all nodes as up and none as recovering, and any layout change has ended; stop the \
+         daemon; run `mewsd restore --force --from SNAPSHOT`; and start it once with \
+         `--adopt-data`.",
         known.join(", ")
     );
     if status.lineage.copies() == 1 && status.list_storage_nodes().len() > 1 {

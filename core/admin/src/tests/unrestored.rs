@@ -42,7 +42,7 @@ fn list_named(status: &Status) -> Vec<&'static str> {
     let question = loss.question.as_deref().expect("a question");
     let named: Vec<_> = [CELLAR, SHED].into_iter().filter(|it| question.contains(it)).collect();
     assert!(named.iter().all(|name| loss.step.contains(name)), "{loss:?}");
-    assert_eq!(question.contains("mewsd restore"), !named.is_empty(), "{question}");
+    assert_eq!(question.contains("mewsd restore --force"), !named.is_empty(), "{question}");
     named
 }
 
@@ -101,32 +101,4 @@ fn loss_of_a_node_with_an_unrestored_snapshot_is_not_called_harmless() {
         }
     }
     assert_eq!(list_named(&status), [CELLAR]);
-}
-
-#[test]
-fn peer_has_its_rows_unless_it_is_down_recovering_or_behind_the_layout() {
-    let mut status = three_nodes();
-    let peer = status.nodes[1].id;
-    let check = |status: &Status, change: fn(&mut NodeStatus)| {
-        let mut status = status.clone();
-        change(&mut status.nodes[1]);
-        status.has_its_rows(peer)
-    };
-    let catch_up = |node: &mut NodeStatus| {
-        node.notices.may_lack_writes = true;
-        node.network.is_comparing = true;
-    };
-    assert!(check(&status, catch_up));
-    assert!(!check(&status, |node| node.up = false));
-    assert!(!check(&status, |node| node.recovering = true));
-    assert!(!check(&Status { consistency: Consistency::Dangerous, ..status.clone() }, catch_up));
-    change_lineage(&mut status, |lineage| {
-        let role = Role { zone: "garden".to_owned(), ..default_role(1 << 30) };
-        lineage.stage_role(peer, Some(role), Timestamp(1)).unwrap();
-        lineage.apply(lineage.draft().unwrap(), ClusterId([1; 16]), Timestamp(2)).unwrap();
-    });
-    assert!(!check(&status, |_| {}));
-    assert!(check(&status, |node| {
-        node.missing = Some(MissingBlocks { version: 2, failed: 7, ..MissingBlocks::default() });
-    }));
 }

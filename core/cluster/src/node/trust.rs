@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use mews_base::{
-    id::NodeId,
+    id::{ClusterId, NodeId},
     time::{Instant, Now},
 };
 use mews_wire::Message;
@@ -119,6 +119,8 @@ pub(super) struct Trust {
     /// The option that binds the node to loopback, if any.
     pub(super) loopback_option: Option<&'static str>,
     pub(super) creates_store: bool,
+    /// See [`WatchReport::restored_from`](super::health::WatchReport::restored_from).
+    pub(super) restored_from: Option<ClusterId>,
     guests: BTreeMap<LinkId, Guest>,
 }
 
@@ -231,7 +233,7 @@ impl Trust {
             // A ban may have revoked the invitation.
             return rpc::encode_error(PeerError::Busy);
         }
-        let admitted = Self::admit_guest(now, node, invitation, request, cluster);
+        let admitted = self.admit_guest(now, node, invitation, request, cluster);
         if admitted.is_ok() && !cluster.membership.keyring.is_saved() {
             // The guest asks again. After a crash, the token would otherwise admit one more.
             return rpc::encode_error(PeerError::Busy);
@@ -254,13 +256,14 @@ impl Trust {
     }
 
     fn admit_guest(
+        &self,
         now: Now,
         node: NodeId,
         secret: Secret,
         request: JoinRequest,
         cluster: &mut ClusterState,
     ) -> Result<(), String> {
-        let JoinRequest { name, is_name_chosen, clock, cluster: theirs } = request;
+        let JoinRequest { name, is_name_chosen, clock, cluster: theirs, is_restored } = request;
         let invitation = find_invitation(cluster.membership.keyring.file(), secret)
             .ok_or("the token was revoked")?;
         if cluster.membership.obeys_nobody() {
@@ -274,12 +277,8 @@ impl Trust {
                         directories"
                 .to_owned());
         }
-        if theirs.is_some() && theirs != cluster.lineage().cluster() {
-            return Err(
-                "this node has a store of its own, and stores cannot be merged. Join with an empty \
-                 directory; `mews import s3` can copy its objects later"
-                    .to_owned(),
-            );
+        if let Some(theirs) = theirs.filter(|theirs| Some(*theirs) != cluster.lineage().cluster()) {
+            self.check_foreign_guest(theirs, is_restored)?;
         }
         let predecessor = invitation.predecessor.as_ref();
         let inherited = predecessor.and_then(|it| it.name.clone()).filter(|_| !is_name_chosen);
@@ -303,6 +302,26 @@ impl Trust {
                 }
             }
         });
+        Ok(())
+    }
+
+    /// Refuses a guest with the rows of another cluster, except for a snapshot of the one that this
+    /// cluster continues. A member of that one has a layout, and would not accept this cluster's.
+    fn check_foreign_guest(&self, theirs: ClusterId, is_restored: bool) -> Result<(), String> {
+        if !is_restored {
+            return Err(
+                "this node has a store of its own, and stores cannot be merged. Join with an empty \
+                 directory; `mews import s3` can copy its objects later"
+                    .to_owned(),
+            );
+        }
+        if self.restored_from != Some(theirs) {
+            return Err("this node has restored a snapshot of another cluster, and stores cannot \
+                        be merged. After the loss of all metadata, invite at a node that was \
+                        restored from the same cluster, before you accept that loss. To join \
+                        without the snapshot, move db.redb out of the metadata directory"
+                .to_owned());
+        }
         Ok(())
     }
 

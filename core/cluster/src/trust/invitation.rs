@@ -160,8 +160,12 @@ pub struct JoinRequest {
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_name_chosen: bool,
     pub clock: Timestamp,
-    /// The cluster of its layout, if it has one.
+    /// The cluster of its layout, or else of its database.
     pub cluster: Option<ClusterId>,
+    /// It has no layout, and its database is a restored snapshot. A node of the previous release
+    /// ignores this, and refuses the snapshot of any other cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_restored: bool,
 }
 
 /// Why no node may join a cluster whose level is outdated. The new node would refuse the members

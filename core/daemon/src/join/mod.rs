@@ -23,7 +23,7 @@ use mews_cluster::{
     view::View,
 };
 use mews_wire::WireError;
-pub use origin::{explain_unknown_origin, find_origin};
+pub use origin::{Origin, explain_unknown_origin, find_origin};
 pub use progress::JoinProgress;
 
 use crate::{plan, setup::Setup, startup::StartupError};

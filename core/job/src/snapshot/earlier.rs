@@ -1,7 +1,7 @@
 //! Finds the snapshots of an earlier cluster that this node has not restored.
 //!
-//! After the loss of all metadata, a new cluster begins with the snapshot of one node. The
-//! snapshots of the other nodes may have further objects, and no database lists them.
+//! After the loss of all metadata, a new cluster begins with the snapshot of one node. A node that
+//! joins without restoring its own may have further objects there, and no database lists them.
 
 use mews_base::{date, id::ClusterId, sort};
 use mews_cluster::{
@@ -45,8 +45,13 @@ struct LastSearch {
 /// The result of the last search, and the snapshot that this node has restored.
 pub(crate) async fn describe_snapshots(cx: &Cx) -> Result<EarlierSnapshots, PeerError> {
     let LastSearch { found, .. } = cx.ask(control::Recall::<LastSearch>::default()).await;
-    let restored = read_restored(cx).await?.filter(|row| !row.is_accepted);
+    let restored = read_open_restore(cx).await?;
     Ok(EarlierSnapshots { restored_at: restored.map(|row| row.at), ..found })
+}
+
+/// The restore of another cluster's snapshot, until its loss is accepted.
+pub(crate) async fn read_open_restore(cx: &Cx) -> Result<Option<RestoredRow>, PeerError> {
+    Ok(read_restored(cx).await?.filter(|row| !row.is_accepted))
 }
 
 /// Records that the loss is accepted, so that no later loss recommends the snapshots of that time.

@@ -94,3 +94,20 @@ fn damaged_snapshot_or_missing_disk_leaves_the_search_incomplete() {
     host.snapshots.retain(|id| ![older, damaged].contains(id));
     assert_eq!(search(&mut host), complete(None, None));
 }
+
+#[test]
+fn earlier_cluster_is_reported_for_joins_until_its_loss_is_accepted() {
+    let read_cluster = |host: &mut Host| {
+        search(host);
+        host.watch_report.clone().unwrap().restored_from
+    };
+    let mut host = create_host();
+    assert_eq!(read_cluster(&mut host), None);
+    record_restore(&mut host, 20, PRESENT);
+    assert_eq!(read_cluster(&mut host), None);
+    record_restore(&mut host, 20, EARLIER);
+    assert_eq!(read_cluster(&mut host), Some(EARLIER));
+    let accepted = RestoredRow { cluster: EARLIER, at: Timestamp(20), is_accepted: true };
+    host.apply_ops(vec![meta::RESTORED.set_op(&accepted)]);
+    assert_eq!(read_cluster(&mut host), None);
+}

@@ -121,7 +121,9 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     // A failure must not hide the other findings.
     let holds = review_holds(cx, findings).await;
     notices.holds = holds.as_ref().map_or_default(|holds| holds.summary.clone());
-    cx.ask(control::ReportWatch(WatchReport { notices, problems, held_rows, trusted_clock })).await;
+    let restored_from = earlier::read_open_restore(cx).await?.map(|row| row.cluster);
+    let report = WatchReport { notices, problems, held_rows, trusted_clock, restored_from };
+    cx.ask(control::ReportWatch(report)).await;
     // A failure must not keep the other steps from running.
     let marked = store_ban_mark(cx).await;
     let requested = match due_check.filter(|_| holds.is_ok()) {

@@ -80,7 +80,7 @@ impl Host {
                 self.disk.set_owner(DataDirOwner { start_count: 0, ..owner });
             }
         } else {
-            copy.mark_as_copy()?;
+            copy.mark_as_copy(None)?;
         }
         let replaced = std::mem::replace(&mut self.database_disk, copy);
         Ok(replaced.exists().then_some(DatabaseSnapshot(replaced)))

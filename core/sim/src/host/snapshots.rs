@@ -139,7 +139,7 @@ impl Host {
         let hides_damage = self.options.fault == Some(PlantedFault::UnverifiedSnapshot);
         let Database::Redb(db) = &self.process().db else {
             let copy = self.database_disk.copy();
-            return copy.mark_as_copy().map(|()| copy).map_err(PeerError::Disk);
+            return copy.mark_as_copy(None).map(|()| copy).map_err(PeerError::Disk);
         };
         let copy = DatabaseDisk::new(Engine::Redb);
         copy::copy_database(db, copy.disk_image.open(), &mut || ())?;

@@ -1,6 +1,10 @@
 //! The secrets in a host's handshakes, and its part in a join.
 
 use mews_core::{
+    daemon::{
+        join::{Origin, find_origin},
+        restore,
+    },
     effect::EffectId,
     id::NodeId,
     node::{LinkId, NodeEvent, PeerAccess, PeerResponse},
@@ -53,13 +57,25 @@ impl Host {
         self.state_files.keyring = None;
     }
 
-    /// One request of a joining node. `None` if it must ask again.
+    /// One request of a joining node without a database. `None` if it must ask again.
     pub(crate) fn serve_join(
         &mut self,
         world: &mut World,
         guest: NodeId,
         name: &str,
         token: &JoinToken,
+    ) -> Result<Option<Welcome>, String> {
+        self.serve_join_from(world, guest, name, token, Origin::default())
+    }
+
+    /// The same for a node whose database has this origin.
+    pub(crate) fn serve_join_from(
+        &mut self,
+        world: &mut World,
+        guest: NodeId,
+        name: &str,
+        token: &JoinToken,
+        origin: Origin,
     ) -> Result<Option<Welcome>, String> {
         let now = self.now(world);
         let node = &mut self.process.as_mut().ok_or("the inviting node is down")?.node;
@@ -70,7 +86,8 @@ impl Host {
             name: name.to_owned(),
             is_name_chosen: false,
             clock: now.wall,
-            cluster: None,
+            cluster: origin.cluster,
+            is_restored: origin.is_restored,
         };
         let message = rpc::encode_request(&Request::Join(request), Default::default());
         let response = node.serve_peer(now, link, message);
@@ -80,6 +97,18 @@ impl Host {
         };
         let Ok(Reply::Join(answer)) = rpc::decode_reply(&reply) else { return Ok(None) };
         answer.map(|welcome| Some(*welcome))
+    }
+
+    /// What `mewsd join` finds in the database of a host without a layout.
+    pub(crate) fn read_origin(&self) -> Result<Origin, String> {
+        self.database_disk.read_copy(self.deletion_delays(), |rows| Ok(find_origin(rows)))?
+    }
+
+    /// What `mewsd restore` adds to the snapshot that it has restored on a host without a layout.
+    pub(crate) fn record_restore(&mut self, world: &World) -> Result<(), String> {
+        let cluster = self.read_origin()?.cluster.ok_or("the snapshot names no cluster")?;
+        let planned = restore::plan_restore(cluster, Some(self.now(world).wall), None, false);
+        self.database_disk.mark_as_copy(planned.map_err(|error| error.to_string())?.as_ref())
     }
 
     /// What `mewsd join` saves before the node starts.

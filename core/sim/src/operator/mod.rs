@@ -19,6 +19,7 @@ mod last_copies;
 mod ledger;
 mod moves;
 mod recoveries;
+mod rejoining;
 mod remains;
 mod remedies;
 pub(crate) mod scripts;

@@ -327,7 +327,7 @@ impl Operator<'_> {
         hosts.iter().try_for_each(|host| self.start(*host))
     }
 
-    fn replace_databases(&mut self, hosts: &[usize]) -> Result<(), String> {
+    pub(super) fn replace_databases(&mut self, hosts: &[usize]) -> Result<(), String> {
         let mut restored = hosts.to_vec();
         restored.retain(|host| self.snapshots[*host].is_some());
         self.lose_disks(&restored, |operator| {
@@ -361,8 +361,12 @@ impl Operator<'_> {
         MetadataLoss { restored, is_restored_first, keeps_keys }
     }
 
-    pub(super) fn lose_all_metadata(&mut self, loss: MetadataLoss) -> Result<(), String> {
-        let MetadataLoss { restored, is_restored_first, keeps_keys } = loss;
+    /// The snapshots of the `restored` hosts count as copies.
+    pub(super) fn wipe_all_metadata(
+        &mut self,
+        restored: &[usize],
+        keeps_keys: bool,
+    ) -> Result<(), String> {
         self.stress.cluster.net.heal(&mut self.stress.cluster.world);
         self.lose_disks(&self.list_hosts(), |operator| {
             for host in operator.list_hosts() {
@@ -386,6 +390,12 @@ impl Operator<'_> {
         if has_banned && keeps_keys {
             self.replace_rpc_secret()?;
         }
+        Ok(())
+    }
+
+    pub(super) fn lose_all_metadata(&mut self, loss: MetadataLoss) -> Result<(), String> {
+        let MetadataLoss { restored, is_restored_first, keeps_keys } = loss;
+        self.wipe_all_metadata(&restored, keeps_keys)?;
         if is_restored_first {
             self.replace_databases(&restored)?;
         }

@@ -10,6 +10,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     Some(match name {
         "lose-metadata-after-a-ban" => |stress| lose_metadata_after_ban(stress, true),
         "lose-keys-after-a-ban" => |stress| lose_metadata_after_ban(stress, false),
+        "restore-before-joining" => super::rejoining::restore_before_joining,
         _ => return None,
     })
 }

@@ -137,6 +137,7 @@ test_scenarios! {
     repaired_during_a_hand_over,
     replaced_on_one_of_two_copies,
     resent_parts_on_two_copies,
+    restored_before_joining,
     restored_intents,
     retention_set_by_a_slow_clock,
     rolled_back_soon_after_a_start,

@@ -2,25 +2,22 @@
 
 use std::{fs, path::Path};
 
-use mews_core::{
-    daemon::{
-        join::{explain_unknown_origin, find_origin},
-        plan,
-        start::replay_journal,
-        startup::StartupError,
-    },
-    id::ClusterId,
+use mews_core::daemon::{
+    join::{Origin, explain_unknown_origin, find_origin},
+    plan,
+    start::replay_journal,
+    startup::StartupError,
 };
 
 use super::nodes::open_database;
 use crate::{disk::if_found, start::store_dir::startup_error, system};
 
-/// See [`find_origin`]. `None` also if the metadata directory has no database.
-pub(crate) fn read_origin(meta: &Path) -> Result<Option<ClusterId>, StartupError> {
+/// See [`find_origin`]. A metadata directory without a database has no cluster.
+pub(crate) fn read_origin(meta: &Path) -> Result<Origin, StartupError> {
     let path = meta.join(plan::DATABASE);
     let file = if_found(fs::metadata(&path)).map_err(startup_error(&path))?;
     if file.is_none_or(|file| file.len() == 0) {
-        return Ok(None);
+        return Ok(Origin::default());
     }
     let journal = meta.join(plan::JOURNAL);
     let read_journal = || if_found(fs::read(&journal)).map_err(startup_error(&journal));

@@ -135,8 +135,6 @@ pub async fn run<R: Runtime>(
     if !restarts {
         report_state("STOPPING=1");
     }
-    // While the links still stand.
-    let incomplete_peers = host.with_node_now(|node, now| node.list_incomplete_peers(now));
     host.stopping.store(true, Ordering::Relaxed);
     drop(node);
     stop.send_replace(true);
@@ -146,9 +144,6 @@ pub async fn run<R: Runtime>(
         cut_off += serving.await.map_err(|_| StartupError::System { reason })?;
     }
     let ended = journal::end(&host.db, Path::new(&setup.metadata_dir));
-    if let Some(incomplete) = incomplete_peers {
-        start::restore::record_stop(setup, incomplete);
-    }
     if let Err(error) = host.history.write_backlogs() {
         log::warn!("{error}. The newest entries of the history are lost");
     }

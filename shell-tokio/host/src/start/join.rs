@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use mews_core::{
     daemon::{
         identity::{self, NodeKey},
-        join::{self, JoinError, JoinProgress, RETRY_DELAY, STEP_TIMEOUT},
+        join::{self, JoinError, JoinProgress, Origin, RETRY_DELAY, STEP_TIMEOUT},
         plan,
         setup::Setup,
         startup::StartupError,
@@ -194,8 +194,8 @@ async fn fetch_secrets<R: Runtime>(
     let path = files.path(StateFile::Layout).display().to_string();
     let lineage = lineage.map_err(|reason| StartupError::InvalidLayout { path, reason })?;
     let has_role = lineage.as_ref().is_some_and(|lineage| lineage.role(key.id()).is_some());
-    let cluster = match lineage.as_ref().and_then(Lineage::cluster) {
-        Some(cluster) => Some(cluster),
+    let Origin { cluster, is_restored } = match lineage.as_ref().and_then(Lineage::cluster) {
+        Some(cluster) => Origin { cluster: Some(cluster), is_restored: false },
         None => read_origin(meta)?,
     };
     keyring.name = progress.name.clone().or(keyring.name);
@@ -205,6 +205,7 @@ async fn fetch_secrets<R: Runtime>(
         is_name_chosen: progress.name.is_some(),
         clock: clock.now().wall,
         cluster,
+        is_restored,
     });
     let identity = Identity {
         preferred_secrets: vec![token.secret.0],

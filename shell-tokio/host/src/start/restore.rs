@@ -1,45 +1,23 @@
-//! Records and gathers the facts by which the core [decides](restore::plan_restore) on a restore.
+//! Gathers the facts by which the core [decides](restore::plan_restore) on a restore.
 
 use std::{
     fs::{self, File},
-    io,
     path::Path,
 };
 
 use mews_core::{
-    daemon::{
-        identity::NodeKey,
-        plan,
-        restore::{self, LastStop, StoppedNode},
-        setup::Setup,
-        startup::StartupError,
-    },
+    daemon::{plan, restore, setup::Setup, startup::StartupError},
     id::ClusterId,
     placement::lineage::Lineage,
     table::origin::RestoredRow,
     time::Timestamp,
 };
 
-use super::{data_dirs, probe, store_dir::startup_error};
-use crate::{
-    db::snapshot_reader::open_unchanged,
-    disk::{self, if_found},
-};
+use super::store_dir::startup_error;
+use crate::{db::snapshot_reader::open_unchanged, disk::if_found};
 
 /// redb's page cache for reading one row.
 const CACHE_BYTES: usize = 1 << 20;
-
-/// Records the other storage nodes that were down or incomplete at a clean stop.
-pub(super) fn record_stop(setup: &Setup, incomplete: Vec<String>) {
-    let path = Path::new(&setup.metadata_dir).join(plan::LAST_STOP_FILE);
-    let written = data_dirs::read_owner(&setup.metadata_dir).and_then(|owner| {
-        let owner = owner.ok_or_else(|| io::Error::other("the number of this start is unknown"))?;
-        disk::replace_file(&path, &LastStop { start_count: owner.start_count, incomplete }.encode())
-    });
-    if let Err(error) = written {
-        log::warn!("cannot record the state of the other nodes in {}: {error}", path.display());
-    }
-}
 
 /// Refuses a restore of `file` that could lose writes. Returns the row for the restored database.
 pub(super) fn check_restore(
@@ -53,14 +31,14 @@ pub(super) fn check_restore(
         None
     });
     let Some(origin) = origin else { return Ok(None) };
-    let node = match read_stopped_node(setup) {
+    let own = match read_own_cluster(setup) {
         Err(error) if is_forced => {
             log::warn!("{error}");
             None
         }
         read => read?,
     };
-    restore::plan_restore(origin, find_time(file), node.as_ref(), is_forced).map_err(|refusal| {
+    restore::plan_restore(origin, find_time(file), own, is_forced).map_err(|refusal| {
         StartupError::Snapshot { from: file.display().to_string(), reason: refusal.to_string() }
     })
 }
@@ -79,28 +57,9 @@ fn find_time(file: &Path) -> Option<Timestamp> {
     plan::find_snapshot_time(file.parent()?.file_name()?.to_str()?)
 }
 
-/// `None` if the node lacks the key or the layout of a member.
-fn read_stopped_node(setup: &Setup) -> Result<Option<StoppedNode>, StartupError> {
-    let meta = Path::new(&setup.metadata_dir);
-    let read = |name| {
-        let path = meta.join(name);
-        if_found(fs::read(&path)).map_err(startup_error(&path))
-    };
-    let key = read(plan::NODE_KEY)?.and_then(|key| NodeKey::from_text(str::from_utf8(&key).ok()?));
-    let lineage = read(plan::LAYOUT_FILE)?.and_then(|bytes| Lineage::decode(&bytes).ok());
-    let (Some(key), Some(lineage)) = (key, lineage) else { return Ok(None) };
-    let has_database = probe::has_database(meta)?;
-    let owner = data_dirs::read_owner(&setup.metadata_dir).map_err(startup_error(meta))?;
-    // Only the restore of another cluster's snapshot needs this file, and is refused without it.
-    let last_stop = read(plan::LAST_STOP_FILE).unwrap_or_else(|error| {
-        log::warn!("{error}");
-        None
-    });
-    Ok(Some(StoppedNode {
-        id: key.id(),
-        lineage,
-        has_database,
-        start_count: owner.map(|owner| owner.start_count),
-        last_stop: last_stop.and_then(|bytes| LastStop::decode(&bytes)),
-    }))
+/// `None` if the node has no readable layout.
+fn read_own_cluster(setup: &Setup) -> Result<Option<ClusterId>, StartupError> {
+    let path = Path::new(&setup.metadata_dir).join(plan::LAYOUT_FILE);
+    let bytes = if_found(fs::read(&path)).map_err(startup_error(&path))?;
+    Ok(bytes.and_then(|bytes| Lineage::decode(&bytes).ok()?.cluster()))
 }

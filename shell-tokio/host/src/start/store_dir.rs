@@ -297,7 +297,11 @@ impl StoreDir {
         let aside = store_dir.meta.join(plan::database_backup_name(now));
         let kept = restore::replace_database(&copy, &database, &aside)?;
         let kept = kept.then(|| aside.display().to_string());
-        Ok(messages::restored_message(&file.display().to_string(), kept.as_deref()))
+        Ok(messages::restored_message(
+            &file.display().to_string(),
+            kept.as_deref(),
+            restored.is_some(),
+        ))
     }
 
     fn load_or_create_rpc_secret(&self) -> Result<[u8; 32], StartupError> {

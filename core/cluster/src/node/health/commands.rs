@@ -52,6 +52,7 @@ impl Command for ReportWatch {
     type Answer = ();
 
     fn execute(self, node: &mut Node, now: Now) {
+        node.trust.restored_from = self.0.restored_from;
         node.health.record_watch_report(now, self.0, &mut node.cluster);
     }
 }

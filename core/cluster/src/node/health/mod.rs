@@ -17,7 +17,10 @@ mod slowness;
 
 use std::time::Duration;
 
-use mews_base::time::{Instant, Now};
+use mews_base::{
+    id::ClusterId,
+    time::{Instant, Now},
+};
 
 use super::{
     gossip::{DiskReport, NodeInfo, Notices},
@@ -53,6 +56,9 @@ pub struct WatchReport {
     pub held_rows: u64,
     /// See [`View::trusted_clock`](crate::view::View::trusted_clock).
     pub trusted_clock: PeerClock,
+    /// The other cluster from whose snapshot this node was restored, until that loss is accepted.
+    /// Meanwhile, further nodes may join with their snapshots of it.
+    pub restored_from: Option<ClusterId>,
 }
 
 /// How long the last failed request stays visible.
@@ -167,7 +173,7 @@ impl Health {
     }
 
     fn record_watch_report(&mut self, now: Now, report: WatchReport, cluster: &mut ClusterState) {
-        let WatchReport { mut notices, problems, held_rows, trusted_clock } = report;
+        let WatchReport { mut notices, problems, held_rows, trusted_clock, .. } = report;
         let before = &mut cluster.membership.info.notices;
         notices.may_lack_writes = before.may_lack_writes;
         *before = notices;

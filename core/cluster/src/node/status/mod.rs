@@ -1,7 +1,6 @@
 //! The status of a node, and of the cluster as seen by it.
 
 pub mod copies;
-mod incomplete;
 mod list;
 mod paths;
 pub mod survival;

@@ -195,28 +195,3 @@ fn end_of_recovery_starts_the_job_that_restores_kept_objects() {
     let keep = net.node(1).status(now).jobs.into_iter().find(|it| it.job == Job::Keep).unwrap();
     assert!(keep.due.is_none_or(|due| due <= now.mono), "{keep:?} at {now:?}");
 }
-
-#[test]
-fn peer_is_incomplete_from_its_stop_until_it_has_recovered() {
-    let count = |net: &Net| Some(net.node(0).list_incomplete_peers(net.clock(0))?.len());
-    let mut net = Net::running(3);
-    net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2]));
-    assert_eq!(count(&net), None, "no other node stores data");
-    apply_layout(&mut net, 0, &[0, 1, 2], 3);
-    net.run_for(SECOND * 60);
-    assert_eq!(count(&net), Some(0));
-    net.stop(1);
-    net.run_until(SECOND, |net| count(net) == Some(1));
-    net.machines[1].saved.has_lost_rows = true;
-    net.machines[1].saved.synced_version = 0;
-    net.machines[1].sync_hangs = true;
-    net.start(1);
-    // Short steps, to see the moment between the new connection and its first gossip.
-    for _ in 0..5000 {
-        net.run_for(Duration::from_millis(1));
-        assert_eq!(count(&net), Some(1));
-    }
-    net.machines[1].sync_hangs = false;
-    net.run_until(SECOND * 60, |net| count(net) == Some(0));
-    assert!(!net.node(1).view().recovering);
-}

@@ -2,6 +2,8 @@
 
 use std::{assert_matches, time::Duration};
 
+use mews_base::id::ClusterId;
+
 use super::{
     forks::{heal, set_cut, start_cluster},
     layouts::{role_in_zone, start_quickstart_mesh},
@@ -105,8 +107,43 @@ fn ask_to_join(net: &mut Net, guest: usize) -> Option<Reply> {
         is_name_chosen: false,
         clock: net.clock(0).wall,
         cluster: None,
+        is_restored: false,
     };
     send_as_guest(net, guest, &Request::Join(request))
+}
+
+#[test]
+fn guest_of_another_cluster_is_admitted_only_with_a_snapshot_of_the_inviters_earlier_one() {
+    let earlier = ClusterId([1; 16]);
+    let mut net = start_quickstart_mesh(1);
+    invite_one(&mut net);
+    // The token admits one node, so no refusal may have used it up before the last case.
+    for (restored_from, cluster, is_restored, refusal) in [
+        (None, earlier, true, Some("before you accept that loss")),
+        (Some(earlier), ClusterId([2; 16]), true, Some("restored from the same cluster")),
+        (Some(earlier), earlier, false, Some("store of its own")),
+        (Some(earlier), earlier, true, None),
+    ] {
+        net.with_node(0, |node, _| node.trust.restored_from = restored_from);
+        let request = Request::Join(JoinRequest {
+            name: "guest".to_owned(),
+            is_name_chosen: false,
+            clock: net.clock(0).wall,
+            cluster: Some(cluster),
+            is_restored,
+        });
+        let guest = if refusal.is_some() { 1 } else { 2 };
+        // An admitted guest gets its answer once the inviting node has saved that.
+        send_as_guest(&mut net, guest, &request);
+        net.run_for(SECOND);
+        let Some(Reply::Join(answer)) = send_as_guest(&mut net, guest, &request) else {
+            panic!("no answer")
+        };
+        match refusal {
+            Some(text) => assert_matches!(answer, Err(error) if error.contains(text)),
+            None => assert_matches!(answer, Ok(_)),
+        }
+    }
 }
 
 #[test]
