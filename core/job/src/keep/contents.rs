@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use mews_base::id::{Hash, NodeId, Position, VersionId};
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::{
+    data::Target,
     digest::combine_etags,
     pager::{PAGE_ROWS, Pager},
 };
@@ -17,7 +18,7 @@ use mews_store::{
         block::{BlockListRow, BlockRefRow},
         key,
         merge::Row,
-        object::{Content, ManifestRef, Meta, ObjectRow},
+        object::{Content, ManifestRef, Meta, ObjectRow, VersionSlot},
         upload::{IntentRow, ManifestRow},
     },
 };
@@ -105,6 +106,46 @@ impl Reader<'_> {
 
     pub(super) async fn read_object(self, row_key: &[u8]) -> Result<Option<ObjectRow>, PeerError> {
         Ok(self.get_merged(vec![row_key.to_vec()]).await?.pop().flatten())
+    }
+
+    /// Whether this version of the object was deleted by its ID. A version with an ID also counts
+    /// if its version row is missing, because the tombstone may have been collected.
+    pub(super) async fn is_purged(
+        self,
+        target: &Target,
+        row: &ObjectRow,
+    ) -> Result<bool, PeerError> {
+        let Some((key, own)) = row.to_version_row(&target.row_key, true) else { return Ok(true) };
+        let has_id = row.slot == Some(VersionSlot::Id);
+        let Some(stored) = self.read_object(&key).await? else { return Ok(has_id) };
+        // All null versions share one row, so its tombstone may be that of an earlier one.
+        Ok(stored.content == Content::Deleted
+            && (has_id || stored.write_order() > own.write_order()))
+    }
+
+    /// Whether the object has a delete marker that is newer than this version.
+    pub(super) async fn has_marker_after(
+        self,
+        target: &Target,
+        row: &ObjectRow,
+    ) -> Result<bool, PeerError> {
+        let rank = row.version_rank();
+        let hides_row = |it: ObjectRow| it.content == Content::Marker && it.version_rank() > rank;
+        // The null version comes first, and then the others from the newest one on.
+        let until = key::version(&target.row_key, Some(rank));
+        let newer = (key::versions_prefix(&target.row_key), Some(until));
+        for holder in self.list_holders(target.position) {
+            let mut pager = Pager::holder(self.cx, holder, Table::Object, newer.clone());
+            while let Some((key, value)) = pager.next_row().await? {
+                // Another holder may have the tombstone of the marker.
+                if hides_row(table::decode(Table::Object, &value)?)
+                    && self.read_object(&key).await?.is_some_and(hides_row)
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// The pages of a manifest. `None` if one is missing.

@@ -13,7 +13,12 @@ use mews_cluster::{effect::PeerError, node::pace::WorkKind};
 use mews_domain::data::Target;
 use mews_store::{
     StoreError, Table,
-    table::{self, access::BucketRow, key, object::ObjectRow},
+    table::{
+        self,
+        access::BucketRow,
+        key,
+        object::{ObjectRow, VersionSlot},
+    },
 };
 use serde::{Deserialize, Serialize};
 
@@ -212,7 +217,7 @@ impl Keeper<'_> {
         let live = current.as_ref().filter(|row| row.content.meta().is_some());
         let source = match live {
             None if !may_undelete => None,
-            None => self.find_last_complete(reader, row_key, None, true).await?,
+            None => self.find_last_complete(reader, row_key, &target, None, true).await?,
             Some(row) => match reader.check_version(target.position, &row.content).await? {
                 Completeness::Complete if self.lacks_blocks(&target, row).await? => None,
                 Completeness::Complete => return Ok(Outcome::WasComplete),
@@ -222,7 +227,8 @@ impl Keeper<'_> {
                 Completeness::Incomplete if self.has_returned(&target, row, &nodes).await? => None,
                 Completeness::Incomplete => {
                     let promoted = row.is_promoted().then_some(row);
-                    self.find_last_complete(reader, row_key, promoted, may_undelete).await?
+                    self.find_last_complete(reader, row_key, &target, promoted, may_undelete)
+                        .await?
                 }
             },
         };
@@ -260,27 +266,38 @@ impl Keeper<'_> {
                 > Completeness::Incomplete)
     }
 
-    /// The newest kept version that is complete. Unless `may_undelete`, none from before a deletion
-    /// of the object, and none that is newer than the `promoted` current version.
+    /// The newest complete version that is kept under `row_key`, which may be in an old shard.
+    /// Unless `may_undelete`, none that was deleted by its ID, and none from before a deletion of
+    /// the object. `promoted` is the current version, if a deletion by ID has made it current.
     async fn find_last_complete(
         &self,
         reader: Reader<'_>,
         row_key: &[u8],
+        target: &Target,
         promoted: Option<&ObjectRow>,
         may_undelete: bool,
     ) -> Result<Option<Source>, PeerError> {
         let position = parse_position(Table::Object, row_key)?;
         let mut versions = KeptVersions::of_object(self.cx, row_key);
+        let mut has_passed_deletion = false;
         while let Some(kept) = versions.next().await?.map(|version| version.object) {
-            // A deletion by ID removes one version, and leaves the earlier ones in force.
-            let is_deleted_by_id = promoted.is_some_and(|row| kept.row.version > row.version);
-            if is_deleted_by_id && !may_undelete {
-                continue;
-            }
-            if kept.is_deleted && !may_undelete {
-                break;
+            if !may_undelete {
+                // A version without an ID may never have had a version row. So its deletion has to
+                // be inferred from the rows that have replaced it.
+                let lacks_id = kept.row.slot != Some(VersionSlot::Id);
+                let is_above_promoted = promoted.is_some_and(|row| kept.row.version > row.version);
+                has_passed_deletion |= kept.is_deleted && !is_above_promoted;
+                if lacks_id && has_passed_deletion {
+                    break;
+                }
+                if (lacks_id && is_above_promoted) || reader.is_purged(target, &kept.row).await? {
+                    continue;
+                }
             }
             if reader.check_version(position, &kept.row.content).await? > Completeness::Incomplete {
+                if !may_undelete && reader.has_marker_after(target, &kept.row).await? {
+                    break;
+                }
                 let inline = kept.inline.map(|payload| payload.into_vec().into());
                 return Ok(Some(Source { position, row: kept.row, inline }));
             }

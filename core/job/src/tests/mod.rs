@@ -15,6 +15,7 @@ mod held_rows;
 mod held_search;
 mod hidden_writes;
 mod keep;
+mod kept_versions;
 mod keys;
 mod lifecycle;
 mod lost;

@@ -63,6 +63,25 @@ fn assert_site_has_all_objects(cluster: &mut Cluster, case: &str) {
 }
 
 #[test]
+fn kept_version_in_an_old_shard_returns_only_if_it_is_live_in_the_new_one() {
+    for is_purged in [false, true] {
+        let mut cluster = build_move_with_two_sites();
+        cluster.enable_versioning();
+        cluster.run_each(&ALL, &[Job::Keep]);
+        let old = cluster.expect_ok(0, Req::put("/bucket/key", blocks(1)));
+        cluster.block_line();
+        cluster.put_at_primary("key", blocks(2));
+        finish_move(&mut cluster);
+        if is_purged {
+            let id = old.header("x-amz-version-id").unwrap();
+            cluster.delete_at_primary(&format!("key?versionId={id}"));
+        }
+        cluster.lose_primary();
+        assert!(cluster.read_at_site("key") == (!is_purged).then(|| blocks(1)), "{is_purged}");
+    }
+}
+
+#[test]
 fn no_move_begins_while_a_site_may_lag() {
     let mut cluster = build_one_site();
     cluster.set_layouts(&[&two_sites_layout()], 1);
