@@ -142,8 +142,8 @@ function describeCopies({ wanted, complete, beingChecked, reachable }) {
 
 function describePause(pause) {
   if (!pause) return false;
-  const end = pause.until ? `until ${time(pause.until)} at the latest` : "for now";
-  return ` Deleted data is kept ${end} because ${pause.problem ? `of a doubt about data (${pause.problem})` : "data is being checked after a loss or a recovery"}.`;
+  const reason = pause.problem ? `a doubt about data (${pause.problem})` : "the check of data after a loss or a recovery";
+  return ` Deleted data is kept until a day after the end of ${reason}.`;
 }
 
 function describeUndo(undo, nameOf) {

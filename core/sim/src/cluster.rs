@@ -189,9 +189,8 @@ impl Cluster {
 
     /// Checks the deletions of a host's last event.
     fn check_removals(&mut self, host: usize) {
-        let World { removals, drop_check, last_copies, errors, is_split_brain, now, .. } =
+        let World { removals, drop_check, last_copies, errors, is_split_brain, .. } =
             &mut self.world;
-        drop_check.note_time(*now);
         let unlinked = self.hosts[host].disk().take_unlinked_blocks();
         errors.extend(last_copies.check_event(&self.hosts, host, !unlinked.is_empty()).err());
         removals.extend(unlinked.into_iter().map(|block| (host, Removal::File(block))));

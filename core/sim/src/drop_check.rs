@@ -25,7 +25,6 @@ use mews_core::{
         upload::{IntentRow, ManifestRow},
     },
 };
-pub(crate) use wrong_drops::PAUSE_MAX;
 
 use crate::{host::Host, planted::KEEPS_FILES_IN_DOUBT};
 

@@ -76,6 +76,7 @@ impl Host {
             |ListDiskStates| self.faults.disk_states.clone(),
             |MeasureShortage| self.faults.shortage,
             |ReportFreed(bytes)| {
+                self.faults.shortage.is_outdated = true;
                 self.faults.shortage.bytes = self.faults.shortage.bytes.saturating_sub(bytes);
                 if let Some(available) = &mut self.faults.shortage.available {
                     *available += bytes;

@@ -28,17 +28,16 @@ fn describe_doubt(status: &GetClusterStatusResponse, pause: &UndoPauseResp) -> S
         Some(until) => format!("until {}", format_time(until)),
         None => "for now".to_owned(),
     };
-    let reason = match &pause.problem {
-        None => "data is being checked after a loss or a recovery".to_owned(),
-        Some(code) if !status.problems.iter().any(|problem| problem.code == *code) => {
-            format!("data was in doubt ({code})")
+    let period = match &pause.problem {
+        None => {
+            "until a day after data has been checked, following a loss or a recovery".to_owned()
         }
-        Some(code) if pause.until.is_none() => format!("data is in doubt ({code})"),
-        Some(code) => format!(
-            "data is in doubt ({code}), or until a day after the doubt ends if that is sooner"
-        ),
+        Some(code) if status.problems.iter().any(|problem| problem.code == *code) => {
+            format!("while data is in doubt ({code}), and for a day afterwards")
+        }
+        Some(code) => format!("{end} because data was in doubt ({code})"),
     };
-    format!("Deleted data is kept {end} because {reason}.")
+    format!("Deleted data is kept {period}.")
 }
 
 #[cfg(test)]
@@ -54,22 +53,21 @@ mod tests {
         for (undo, line) in [
             (
                 json!({ "pause": { "until": until, "problem": "data-loss" } }),
-                "until 2026-03-02T03:00:00Z because data is in doubt (data-loss), or until a day \
-                 after the doubt ends if that is sooner.",
+                "while data is in doubt (data-loss), and for a day afterwards.",
             ),
             (
                 json!({ "pause": { "until": until, "problem": "held-rows" } }),
                 "until 2026-03-02T03:00:00Z because data was in doubt (held-rows).",
             ),
             (
-                json!({ "pause": { "problem": "data-loss" } }),
-                "for now because data is in doubt (data-loss).",
+                json!({ "pause": { "problem": "held-rows" } }),
+                "for now because data was in doubt (held-rows).",
             ),
             (json!({ "recoveringNodes": ["aa"] }), "until the recovery of attic has ended."),
             (
                 json!({ "pause": { "until": until }, "recoveringNodes": ["aa"] }),
-                "until 2026-03-02T03:00:00Z because data is being checked after a loss or a \
-                 recovery. It is also kept until the recovery of attic has ended.",
+                "until a day after data has been checked, following a loss or a recovery. It is \
+                 also kept until the recovery of attic has ended.",
             ),
         ] {
             let nodes = json!([{ "id": "aa", "hostname": "attic", "displayName": "attic" }]);

@@ -144,7 +144,7 @@ fn describe_gap(alike: &[&UndoGap]) -> Option<UndoFact> {
         ),
         UndoGapKind::RowsEvicted => (
             Kind::RecordsPurged,
-            "Because of low space, damage or a disk change, ",
+            "To save space, or after damage or a disk change, ",
             " purged the records of deletions and overwrites in this bucket up to ",
             ". Objects may be missing or be restored with earlier contents without being reported.",
         ),

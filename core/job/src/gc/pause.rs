@@ -3,6 +3,8 @@
 //! **Invariant:** only `review_pause` advances the time by which deleted data expires. It reads
 //! the agreed time first, and then looks for doubts. So no job acts on a time for which nobody has
 //! looked, whichever event has brought the agreed time back.
+//!
+//! A pause lasts as long as its doubt. A [`Boundary`] decides what a tight disk takes meanwhile.
 
 #[cfg(test)]
 mod tests;
@@ -25,15 +27,20 @@ use mews_domain::{
     clock::{ClockState, TrustedTime},
     meta::MetaRow,
 };
-use mews_store::{Op, table::names::MetaKey};
+use mews_store::{Op, Stored, snapshots::HoldRow, table::names::MetaKey};
 use serde::{Deserialize, Serialize};
 
+use super::blocks::{entries::read_first_due, hold::read_epoch};
 use crate::rows::commit_if;
 
 const PAUSE_ROW: MetaRow<PauseRow> = MetaRow::new(MetaKey::ExpiryPause);
 
-/// A warning that nobody answers must not keep deleted data for ever.
-const PAUSE_MAX: Duration = Duration::from_hours(14 * 24);
+/// A block loses its reference only once a write quorum is back, so the deletions that matter may
+/// be dated after the loss. The boundary leaves them this time.
+const BEFORE_BOUNDARY: Duration = Duration::from_hours(24);
+
+/// The moving end of a pause is rounded to this, because each change causes gossip.
+const END_STEP_MILLIS: u64 = 3_600_000;
 
 /// The pause outlasts the last problem by this time.
 const AFTER_DOUBT: Duration = Duration::from_hours(24);
@@ -70,15 +77,39 @@ pub struct PauseRow {
     /// That recovery or hand-over was still seen after [`SHORT_RECOVERY_MAX`].
     #[serde(rename = "l")]
     is_recovery_long: bool,
-    /// The period of a late check after a recovery. An outage may have used up the pause of
-    /// `doubt`, and renewing that pause would give an unanswered warning another 14 days.
+    /// Only release 0.10.0 sets it, for a late check after a recovery. It continues as `doubt`.
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     late_check: Option<DoubtPeriod>,
+    /// The first agreed time after the last new loss, in this node's pause or one that it follows.
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    paused_at: Option<Timestamp>,
+    #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
+    boundary: Option<Boundary>,
 }
 
 mews_store::impl_decode!(PauseRow);
 
-/// Lasts from the first doubt until a day without one, so it can outlast its pause.
+/// Blocks that were deleted, and snapshots that were taken, up to this point of a pause are
+/// *spared*. They may be all that is left of an object, so only refused writes make them yield.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Boundary {
+    #[serde(rename = "e")]
+    pub epoch: u64,
+    /// Divides the deletions of that epoch.
+    #[serde(rename = "t")]
+    pub time: Timestamp,
+}
+
+impl Boundary {
+    /// Spares everything, as on the first day of a pause.
+    const END: Self = Self { epoch: u64::MAX, time: Timestamp(0) };
+
+    pub(crate) fn spares_hold(self, hold: &HoldRow) -> bool {
+        hold.first_epoch <= self.epoch
+    }
+}
+
+/// Lasts from the first doubt, or the last new loss, until a day without doubt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct DoubtPeriod {
     /// The first agreed time in the period.
@@ -105,10 +136,8 @@ struct Facts {
     now: Option<Timestamp>,
     /// The codes of the problems that put data in doubt.
     problems: Vec<String>,
-    /// See [`OwnFindings::has_open_finding`].
-    has_open_finding: bool,
-    /// See [`OwnFindings::is_check_late`].
-    is_check_late: bool,
+    /// See [`OwnFindings::awaits_check`].
+    awaits_check: bool,
     /// The dates of the reported losses.
     loss_dates: Vec<Timestamp>,
     /// `None` before the first layout.
@@ -118,35 +147,24 @@ struct Facts {
     /// This node's time, if a running node fetches lost rows, or hands rows over after its loss.
     recovery_seen_at: Option<Timestamp>,
     is_peer_paused: bool,
+    epoch: u64,
+    /// The due time of the first entry in the queue.
+    first_due: Option<Timestamp>,
 }
 
 impl DoubtPeriod {
-    /// `None` until a time is agreed.
-    fn find_pause_end(&self) -> Option<Timestamp> {
-        let latest = self.since?.after(PAUSE_MAX);
-        Some(self.clear_since.map_or(latest, |clear| latest.min(clear.after(AFTER_DOUBT))))
-    }
-
-    fn is_pausing(&self, now: Option<Timestamp>) -> bool {
-        !self.is_cut_short && self.find_pause_end().zip(now).is_none_or(|(end, now)| now < end)
-    }
-
     fn has_new_loss(&self, facts: &Facts) -> bool {
-        let (Some(since), Some(now)) = (self.since, facts.now) else { return false };
         // A date in the future would otherwise begin a new period with each review.
-        let has_later_date = facts.loss_dates.iter().any(|date| since < *date && *date <= now);
-        // Unreadable objects have no date. During the pause, they count as part of its incident.
-        let is_first_finding = has_unreadable(&facts.problems) && !has_unreadable(&self.problems);
-        has_later_date || (is_first_finding && !self.is_pausing(facts.now))
-    }
-
-    fn record_dates(&mut self, now: Option<Timestamp>, is_in_doubt: bool) {
-        self.since = self.since.or(now);
-        self.clear_since = if is_in_doubt { None } else { self.clear_since.or(now) };
+        let has_later_date = self.since.zip(facts.now).is_some_and(|(since, now)| {
+            facts.loss_dates.iter().any(|date| since < *date && *date <= now)
+        });
+        // Unreadable objects have no date.
+        has_later_date || (has_unreadable(&facts.problems) && !has_unreadable(&self.problems))
     }
 
     fn record_facts(&mut self, facts: &Facts, is_in_doubt: bool) {
-        self.record_dates(facts.now, is_in_doubt);
+        self.since = self.since.or(facts.now);
+        self.clear_since = if is_in_doubt { None } else { self.clear_since.or(facts.now) };
         for problem in &facts.problems {
             if !self.problems.contains(problem) {
                 self.problems.push(problem.clone());
@@ -178,46 +196,75 @@ fn has_unreadable(codes: &[String]) -> bool {
 impl PauseRow {
     /// Ends the present pause and the present wait.
     pub fn cut_short(&mut self) {
+        self.adopt_late_check();
         self.skips_wait = true;
-        for period in [&mut self.doubt, &mut self.late_check].into_iter().flatten() {
-            period.is_cut_short = true;
+        self.clear_boundary();
+        if let Some(doubt) = &mut self.doubt {
+            doubt.is_cut_short = true;
         }
+    }
+
+    fn adopt_late_check(&mut self) {
+        if let Some(late_check) = self.late_check.take() {
+            self.doubt.get_or_insert(late_check).clear_since = None;
+        }
+    }
+
+    fn clear_boundary(&mut self) {
+        self.paused_at = None;
+        self.boundary = None;
     }
 
     /// Returns whether deleted data may expire by the time of these facts.
     fn advance(&mut self, facts: &Facts) -> bool {
-        self.forget_ended_periods(facts.now);
+        self.adopt_late_check();
+        self.forget_ended_doubt(facts.now);
         self.advance_doubt(facts);
-        self.follow_check(facts);
         // A wait is not stored, so a restart adds no time. A peer's pause binds only a node that
         // has missed the doubt, so a node that has learned of it late extends no other pause.
-        let must_wait = facts.is_recovering || (facts.is_peer_paused && self.doubt.is_none());
+        let follows_peer = facts.is_peer_paused && self.doubt.is_none();
         let Some(now) = facts.now else { return false };
-        self.skips_wait &= must_wait;
-        let is_paused = self.find_longest_pause(facts.now).is_some();
-        if is_paused || (must_wait && !self.skips_wait) {
+        self.skips_wait &= facts.is_recovering || follows_peer;
+        let is_paused = self.find_pause().is_some() || (follows_peer && !self.skips_wait);
+        if is_paused {
+            self.place_boundary(now, facts);
+        }
+        if is_paused || (facts.is_recovering && !self.skips_wait) {
             self.expiry_bound = self.expiry_bound.min(now);
             return false;
         }
+        self.clear_boundary();
         if !self.expiry_bound.is_pending(now, SAVE_INTERVAL) {
             self.expiry_bound = now.after(SAVE_INTERVAL);
         }
         true
     }
 
-    fn forget_ended_periods(&mut self, now: Option<Timestamp>) {
-        let Some(now) = now else { return };
-        for slot in [&mut self.doubt, &mut self.late_check] {
-            let Some(period) = slot else { continue };
-            // Dates from clocks that were ahead would prolong the pause.
-            for date in [&mut period.since, &mut period.clear_since].into_iter().flatten() {
-                if date.is_ahead_of(now) {
-                    *date = now;
-                }
+    fn place_boundary(&mut self, now: Timestamp, facts: &Facts) {
+        let paused_at = self.paused_at.filter(|at| !at.is_ahead_of(now)).unwrap_or(now);
+        self.paused_at = Some(paused_at);
+        // A node that was off has yet to carry out the deletions of the first day.
+        let reached = facts.first_due.map_or(now, |due| due.min(now));
+        if reached >= paused_at.after(BEFORE_BOUNDARY) {
+            self.boundary.get_or_insert(Boundary { epoch: facts.epoch, time: now });
+        }
+    }
+
+    fn find_boundary(&self) -> Option<Boundary> {
+        let is_paused = self.paused_at.is_some() || self.find_pause().is_some();
+        is_paused.then(|| self.boundary.unwrap_or(Boundary::END))
+    }
+
+    fn forget_ended_doubt(&mut self, now: Option<Timestamp>) {
+        let (Some(doubt), Some(now)) = (&mut self.doubt, now) else { return };
+        // Dates from clocks that were ahead would prolong the pause, and hide a new loss.
+        for date in [&mut doubt.since, &mut doubt.clear_since].into_iter().flatten() {
+            if date.is_ahead_of(now) {
+                *date = now;
             }
-            if period.clear_since.is_some_and(|clear| clear.after(AFTER_DOUBT) <= now) {
-                *slot = None;
-            }
+        }
+        if doubt.clear_since.is_some_and(|clear| clear.after(AFTER_DOUBT) <= now) {
+            self.doubt = None;
         }
     }
 
@@ -227,8 +274,7 @@ impl PauseRow {
         let has_lost_nodes = self.loss_version.is_some() && facts.loss_version > self.loss_version;
         self.loss_version = facts.loss_version.or(self.loss_version);
         let has_ended_long_recovery = self.follow_recovery(facts);
-        let is_in_doubt =
-            !facts.problems.is_empty() || facts.has_open_finding || self.is_recovery_long;
+        let is_in_doubt = !facts.problems.is_empty() || facts.awaits_check || self.is_recovery_long;
         let has_new_doubt = match &self.doubt {
             Some(doubt) => doubt.has_new_loss(facts),
             None => is_in_doubt,
@@ -236,14 +282,15 @@ impl PauseRow {
         if has_lost_nodes || has_ended_long_recovery || has_new_doubt {
             self.doubt = Some(DoubtPeriod::default());
             self.skips_wait = false;
+            self.clear_boundary();
         }
         if let Some(doubt) = &mut self.doubt {
             doubt.record_facts(facts, is_in_doubt);
         }
     }
 
-    /// Returns whether a long recovery has just ended. Its check is yet to come, so it needs a day
-    /// of its own, even after a pause of 14 days. A pause that the operator has ended stays so.
+    /// Returns whether a long recovery has just ended. Its wrong drops may be yet to spread, so it
+    /// counts as a new loss. A pause that the operator has ended stays so.
     fn follow_recovery(&mut self, facts: &Facts) -> bool {
         if let Some(seen_at) = facts.recovery_seen_at {
             let since = self.recovery_since.map_or(seen_at, |since| since.min(seen_at));
@@ -256,35 +303,20 @@ impl PauseRow {
             return false;
         }
         self.recovery_since = None;
-        std::mem::take(&mut self.is_recovery_long) && !self.is_cut_short()
+        std::mem::take(&mut self.is_recovery_long) && self.find_pause().is_some()
     }
 
-    /// Keeps the period of a late check open until the check has ended, and its findings are
-    /// repaired or reported. A pause that the operator has ended stays so.
-    fn follow_check(&mut self, facts: &Facts) {
-        if facts.is_check_late && self.late_check.is_none() {
-            let is_cut_short = self.is_cut_short();
-            self.late_check = Some(DoubtPeriod { is_cut_short, ..DoubtPeriod::default() });
-        }
-        if let Some(period) = &mut self.late_check {
-            period.record_dates(facts.now, facts.is_check_late || facts.has_open_finding);
-        }
+    fn find_pause(&self) -> Option<&DoubtPeriod> {
+        self.doubt.as_ref().or(self.late_check.as_ref()).filter(|doubt| !doubt.is_cut_short)
     }
 
-    fn find_longest_pause(&self, now: Option<Timestamp>) -> Option<&DoubtPeriod> {
-        let periods = self.late_check.iter().chain(&self.doubt);
-        let pausing = periods.filter(|period| period.is_pausing(now));
-        pausing.max_by_key(|period| period.find_pause_end())
-    }
-
-    fn is_cut_short(&self) -> bool {
-        self.doubt.as_ref().is_some_and(|doubt| doubt.is_cut_short)
-    }
-
+    /// A peer follows only a pause with an end, so the end moves along while the doubt lasts.
     fn summarize_pause(&self, facts: &Facts) -> Option<PauseSummary> {
-        let doubt = self.find_longest_pause(facts.now)?;
+        let doubt = self.find_pause()?;
         let problem = facts.problems.first().or(doubt.problems.first()).cloned();
-        Some(PauseSummary { until: doubt.find_pause_end(), problem })
+        let soon = facts.now.map(|now| Timestamp(now.0.next_multiple_of(END_STEP_MILLIS)));
+        let until = doubt.clear_since.or(soon).map(|clear| clear.after(AFTER_DOUBT));
+        Some(PauseSummary { until, problem })
     }
 }
 
@@ -302,16 +334,16 @@ struct PauseMemory {
 pub(crate) struct OwnFindings<'a> {
     pub problems: &'a [Problem],
     pub held_rows: u64,
-    /// A repair has met a wrong drop that is no problem yet.
-    pub has_open_finding: bool,
-    /// The check after a recovery should long have ended.
-    pub is_check_late: bool,
+    /// The check after a recovery should long have ended, or has met a wrong drop that is no
+    /// problem yet.
+    pub awaits_check: bool,
 }
 
 pub(crate) struct PauseReview {
     /// Set while nothing may expire: the time by which data has last expired, or 0 if unknown.
     pub stopped_at: Option<Timestamp>,
     pub pause: Option<PauseSummary>,
+    pub boundary: Option<Boundary>,
 }
 
 /// Decides whether deleted data may expire by the time of `clock`, and tells the other jobs.
@@ -334,6 +366,8 @@ pub(crate) async fn review_pause(
         // A recovery may wait for the very nodes without which no time is agreed.
         facts.recovery_seen_at = Some(cx.view().corrected_time(cx.now()).date());
     }
+    facts.epoch = read_epoch(cx).await?;
+    facts.first_due = read_first_due(cx).await?;
     let (row, may_expire) = advance_stored_row(cx, &facts).await?;
     let pause = row.summarize_pause(&facts);
     match (memory.is_paused, pause.is_some()) {
@@ -345,7 +379,7 @@ pub(crate) async fn review_pause(
     memory.expiry_time = if may_expire { agreed } else { None };
     cx.ask(control::Remember(memory)).await;
     let stopped_at = if may_expire { None } else { Some(row.expiry_bound) };
-    Ok(PauseReview { stopped_at, pause })
+    Ok(PauseReview { stopped_at, pause, boundary: row.find_boundary() })
 }
 
 /// Returns the new row, and whether deleted data may expire. A damaged row counts as missing.
@@ -407,14 +441,22 @@ fn collect_facts(
     Facts {
         now,
         problems,
-        has_open_finding: own.has_open_finding,
-        is_check_late: own.is_check_late,
+        awaits_check: own.awaits_check,
         loss_dates: losses.filter_map(|loss| loss.since).collect(),
         loss_version: if has_layout { Some(status.lineage.last_loss_version()) } else { None },
         is_recovering,
-        recovery_seen_at: None,
-        is_peer_paused: now.is_some_and(|now| peer_ends.any(|end| end.is_pending(now, PAUSE_MAX))),
+        is_peer_paused: now.is_some_and(|now| peer_ends.any(|end| now < end)),
+        ..Facts::default()
     }
+}
+
+/// `None` unless expiry pauses. A damaged row spares everything until the next review.
+pub(crate) async fn read_boundary(cx: &Cx) -> Result<Option<Boundary>, PeerError> {
+    Ok(match PAUSE_ROW.read(cx).await? {
+        Some(Stored::Sound(row)) => row.find_boundary(),
+        Some(Stored::Damaged) => Some(Boundary::END),
+        None => None,
+    })
 }
 
 /// The time by which the trash expires. `None` during a pause, and while no time is agreed.

@@ -41,7 +41,10 @@ use mews_store::snapshots::OwnSnapshot;
 
 use crate::{
     Job, JobOutcome,
-    gc::blocks::{DAY, expiry, hold, trashed},
+    gc::{
+        blocks::{DAY, expiry, hold, trashed},
+        pause::read_boundary,
+    },
     rows::commit_if,
 };
 
@@ -241,7 +244,8 @@ async fn is_hold_missing(cx: &Cx, snapshot: Option<OwnSnapshot>) -> Result<bool,
 /// Call after the scheduled daily snapshot has found no room. That can happen each day on a small
 /// disk, and is no problem while an older snapshot can give up its file.
 async fn make_room_for_daily(cx: &Cx) -> Result<JobOutcome, PeerError> {
-    let Some(oldest) = rotation::find_oldest_removable(cx).await? else {
+    let boundary = read_boundary(cx).await?;
+    let Some(oldest) = rotation::find_oldest_removable(cx, boundary).await? else {
         // Each report deletes some held blocks. Otherwise they could keep the next snapshot out for
         // ever, and only the next snapshot ends their hold. On another disk than that of the
         // snapshots, the deletion would free no room.
@@ -256,7 +260,8 @@ async fn make_room_for_daily(cx: &Cx) -> Result<JobOutcome, PeerError> {
         // A later run tries again.
         return Ok(JobOutcome::Done);
     }
-    if has_cheaper_room(cx, oldest.at, shortage.step).await? {
+    // During a pause, the cheaper blocks may all be spared, and the snapshot would wait for ever.
+    if boundary.is_none() && has_cheaper_room(cx, oldest.at, shortage.step).await? {
         cx.ask(control::ReportRefusedSnapshot).await;
         return Ok(JobOutcome::Done);
     }

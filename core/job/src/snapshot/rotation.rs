@@ -20,7 +20,10 @@ use super::{
 use crate::{
     Job,
     facts::{damage::read_damage_count, loss::read_salvage},
-    gc::blocks::{entries, hold},
+    gc::{
+        blocks::{entries, expiry::count_spared, hold},
+        pause::Boundary,
+    },
 };
 
 /// The daily snapshots that stay for damage: those that a node has by default when it finds the
@@ -130,21 +133,27 @@ pub(super) async fn remove_daily_surplus(cx: &Cx) -> Result<(), PeerError> {
     // A deleted object frees its blocks after two delays. Another program may also give the room
     // back in that time.
     let refusal_max = cx.view().config.block_delay.saturating_mul(2);
+    // During a pause, the job `queue` has ended the holds after the boundary by then.
     let refusing_for = cx.ask(control::MeasureShortage).await.refusing_for;
     if refusing_for.is_some_and(|time| time >= refusal_max)
         && !entries::has_waiting_blocks(cx).await?
-        && let Some(oldest) = find_oldest_removable(cx).await?
+        && let Some(oldest) = find_oldest_removable(cx, None).await?
     {
         remove_for_room(cx, oldest).await?;
     }
     Ok(())
 }
 
-/// The oldest daily snapshot that may give up its file for room, with or without a hold.
-pub(super) async fn find_oldest_removable(cx: &Cx) -> Result<Option<SnapshotId>, PeerError> {
+/// The oldest daily snapshot that may give up its file for room, with or without a hold, unless the
+/// `boundary` spares it.
+pub(super) async fn find_oldest_removable(
+    cx: &Cx,
+    boundary: Option<Boundary>,
+) -> Result<Option<SnapshotId>, PeerError> {
     let own = list_own(cx, SnapshotKind::Daily).await?;
     let mut retention = Retention::load(cx, cx.view().config.tuning, SnapshotKind::Daily).await?;
-    retention.holding.clear();
+    let holds = hold::list_daily_holds(cx).await?;
+    retention.holding = holds[..count_spared(&holds, boundary)].iter().map(|it| it.at).collect();
     retention.spared_for_damage = retention.spared_for_damage.min(1);
     Ok(find_surplus_files(cx, own, &retention).await?.first().copied())
 }

@@ -27,6 +27,7 @@ mod origin;
 mod page_sizes;
 mod passes;
 mod pause;
+mod pause_boundary;
 mod presence;
 mod proof;
 mod proof_cost;

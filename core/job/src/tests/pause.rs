@@ -19,7 +19,7 @@ const DAY: Duration = Duration::from_hours(24);
 /// Two blocks under daily holds, and one in the trash.
 const ALL_BLOCKS: [u64; 3] = [1, 2, 99];
 
-fn record_loss(host: &mut Host) {
+pub(super) fn record_loss(host: &mut Host) {
     host.apply_ops(vec![facts::loss::record_loss(host.now.wall, "a disk has failed")]);
 }
 
@@ -59,13 +59,6 @@ fn loss_keeps_holds_and_trash_until_a_day_after_its_acceptance() {
     assert_eq!(pass_time(&mut host, 2 * HOUR).1, 0);
     let summary = run_jobs(&mut host);
     assert_eq!((summary.pause, summary.stopped_at), (None, None));
-}
-
-#[test]
-fn pause_ends_after_14_days_although_the_warning_stays() {
-    let mut host = host_with_overdue_blocks();
-    assert_eq!(pass_days(&mut host, 5), ALL_BLOCKS);
-    assert_eq!(pass_time(&mut host, DAY + HOUR).1, 0);
 }
 
 #[test]
@@ -160,20 +153,6 @@ fn long_outage_of_a_single_node_begins_no_pause() {
     host.run(Job::Watch);
     assert_eq!(run_jobs(&mut host).pause, None);
     assert_eq!(list_block_numbers(&host), [2]);
-}
-
-#[test]
-fn tight_disk_frees_space_during_a_pause() {
-    let mut host = host_with_overdue_blocks();
-    host.faults.shortage.bytes = 1;
-    run_jobs(&mut host);
-    assert_eq!(list_block_numbers(&host), [2, 99], "the oldest hold yields first");
-    // Each overdue snapshot counts as enough until the disk is measured again.
-    for _ in 0..10 {
-        host.faults.shortage.bytes = u64::MAX;
-        run_jobs(&mut host);
-    }
-    assert_eq!(pass_time(&mut host, MINUTE).1, 0);
 }
 
 #[test]

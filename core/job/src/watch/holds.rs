@@ -16,7 +16,7 @@ use crate::{
     Job,
     gc::blocks::{
         entries::has_waiting_blocks,
-        expiry::{HoldFacts, HoldVerdict, judge_hold},
+        expiry::{HoldFacts, HoldVerdict, count_spared, judge_hold, pass_blocks_on},
         hold::{StoredHold, edit_daily, list_daily_holds, remove_daily},
         trashed::{TrashLedger, is_metadata_disk_full, read_evicted_until},
     },
@@ -28,6 +28,10 @@ use crate::{
 /// The status rounds the moving start of the trash's window to this, because each change causes
 /// gossip.
 const WINDOW_STEP_MILLIS: u64 = 3_600_000;
+
+/// The daily snapshots that stay after the boundary of a pause, unless more are within the undo
+/// period. A pause has no limit, and an undo reads every snapshot for each page.
+const LATER_SNAPSHOTS_MAX: usize = 14;
 
 /// A hold that lasts, as the status sees it.
 #[derive(Clone, Copy, Debug)]
@@ -49,8 +53,8 @@ fn summarize_holds(holds: &[LastingHold], layout_version: u64, now: Timestamp) -
     for hold in holds {
         summary.bytes = summary.bytes.saturating_add(hold.daily.bytes);
         shortened_until = shortened_until.max(hold.daily.shortened_until);
-        if hold.is_lost {
-            // The promise begins after this snapshot, because the earlier ones lack the objects
+        if hold.is_lost || hold.daily.removed_until.is_some() {
+            // This snapshot or the one before it is gone, and the earlier ones lack the objects
             // that were new in it.
             summary.since = None;
         }
@@ -110,13 +114,15 @@ pub(crate) async fn review_holds(
     // Read the stored time, because the view does not know of a jump of the clock in the first run
     // after a start.
     let clock = assess_clock(cx).await?;
-    let PauseReview { stopped_at, pause } = review_pause(cx, clock, findings).await?;
+    let PauseReview { stopped_at, pause, boundary } = review_pause(cx, clock, findings).await?;
+    let first_later = count_spared(&holds, boundary);
+    let has_surplus = boundary.is_some() && holds.len() - first_later > LATER_SNAPSHOTS_MAX;
     let corrected_time = view.corrected_time(cx.now());
     let now = corrected_time.date();
     let unreadable = list_unreadable(cx).await;
     let mut lasting = Vec::new();
     let mut withdrawn = Vec::new();
-    for (index, hold) in holds.into_iter().enumerate() {
+    for (index, hold) in holds.iter().enumerate() {
         let verdict = judge_hold(HoldFacts {
             is_replaced: index < newest_complete,
             replaced_at: hold.daily().replaced_at,
@@ -132,10 +138,17 @@ pub(crate) async fn review_holds(
                 edit_daily(cx, hold.at, |daily| daily.replaced_at = Some(now)).await?;
                 daily.replaced_at = Some(now);
             }
+            HoldVerdict::Ended if has_surplus && index == first_later => {
+                pass_blocks_on(cx, hold, holds[index + 1].at).await?;
+                withdrawn.push(hold.clone());
+                // The copy of the next hold in `holds` does not have the gap yet.
+                lasting.push(LastingHold { at: hold.at, daily, has_file: false, is_lost: true });
+                continue;
+            }
             // Not part of the verdict, which also chooses the holds that end for a tight disk.
             HoldVerdict::Ended if stopped_at.is_some() => {}
             HoldVerdict::Ended => {
-                withdrawn.push(hold);
+                withdrawn.push(hold.clone());
                 continue;
             }
         }
@@ -148,12 +161,13 @@ pub(crate) async fn review_holds(
     summary.stopped_at = stopped_at;
     summary.pause = pause;
     add_trash(cx, &mut summary, now).await?;
-    for lost in lasting.iter().filter(|hold| hold.is_lost) {
-        // The trash has skipped the rows of the lost snapshot, so its promise begins with the next
-        // snapshot.
-        summary.trash_since = match (summary.trash_since, lost.daily.replaced_at) {
-            (Some(since), Some(replaced_at)) => Some(since.max(replaced_at.min(now))),
-            (None, _) | (_, None) => None,
+    for hold in &lasting {
+        // The trash has skipped the rows of a snapshot that is gone, so its promise begins with the
+        // next snapshot.
+        let gap_end = if hold.is_lost { hold.daily.replaced_at } else { hold.daily.removed_until };
+        summary.trash_since = match gap_end {
+            Some(end) => summary.trash_since.map(|since| since.max(end.min(now))),
+            None => summary.trash_since.filter(|_| !hold.is_lost),
         };
     }
     if cx.ask(control::MeasureShortage).await.bytes > 0 {

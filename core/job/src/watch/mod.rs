@@ -115,9 +115,8 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     notices.doubt = assess_doubt(cx, held_rows).await?;
     notices.snapshots = earlier::describe_snapshots(cx).await?;
     let due_check = recheck::find_due_check(cx).await?;
-    let is_check_late = recheck::is_check_late(cx).await?;
-    let has_open_finding = recheck::has_open_finding(cx).await?;
-    let findings = OwnFindings { problems: &problems, held_rows, has_open_finding, is_check_late };
+    let awaits_check = recheck::is_check_late(cx).await? || recheck::has_open_finding(cx).await?;
+    let findings = OwnFindings { problems: &problems, held_rows, awaits_check };
     // A failure must not hide the other findings.
     let holds = review_holds(cx, findings).await;
     notices.holds = holds.as_ref().map_or_default(|holds| holds.summary.clone());

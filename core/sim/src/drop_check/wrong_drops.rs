@@ -3,23 +3,14 @@
 //! The pause of expiry follows from the true events, and not from the problems that nodes report.
 //! Otherwise the check would pass whenever no node notices the drop. Nothing expires during a
 //! recovery, the drop must then become a problem, and that problem lasts until the operator accepts
-//! the loss. No pause begins before the cluster exists, so none reaches its limit before
-//! [`PAUSE_MAX`] of the run.
+//! the loss.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
-use mews_core::{
-    domain::data::intent_op,
-    store::Batch,
-    table::upload::IntentRow,
-    time::{Instant, Timestamp},
-};
+use mews_core::{domain::data::intent_op, store::Batch, table::upload::IntentRow, time::Timestamp};
 
 use super::{DataKey, DropCheck, find_quorum_referrer};
 use crate::{host::Host, rng::Rng};
-
-/// The longest pause of expiry that the manual promises.
-pub(crate) const PAUSE_MAX: Duration = Duration::from_hours(14 * 24);
 
 impl DropCheck {
     /// Drops the data of one or two listed objects, on its running holders in the layout of host
@@ -53,12 +44,6 @@ impl DropCheck {
     /// The operator has accepted a loss. That excuses only the earlier drops.
     pub(crate) fn end_pause(&mut self) {
         self.dropped_before_loss.append(&mut self.wrongly_dropped);
-    }
-
-    pub(crate) fn note_time(&mut self, now: Instant) {
-        if now >= Instant(0).after(PAUSE_MAX) {
-            self.end_pause();
-        }
     }
 }
 

@@ -36,13 +36,12 @@ pub(crate) use client::set_client;
 use ending::{Convergence, Queues};
 pub(crate) use last_copies::LastCopies;
 use ledger::Ledger;
-use mews_core::{id::NodeId, placement::layout::Layout, time::Instant};
+use mews_core::{id::NodeId, placement::layout::Layout};
 pub use moves::Move;
 use remains::HostRemains;
 use stranded::Fire;
 
 use crate::{
-    drop_check::PAUSE_MAX,
     host::{DatabaseSnapshot, HostSnapshot},
     planted::CONVERGES_AFTER_REMEDIES,
     reference_check,
@@ -52,7 +51,6 @@ use crate::{
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_mins(1);
-const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
 
 /// After this time, each periodic job has run, and each hold has ended.
@@ -147,7 +145,7 @@ impl<'a> Operator<'a> {
         }
     }
 
-    /// Makes the moves, and then does nothing until shortly before the pause of expiry may end.
+    /// Makes the moves, and then does nothing for five times the undo period.
     /// No remedy brings the victims of wrong drops back, so only the checks of deletions apply.
     fn suffer_wrong_drops(&mut self, moves: &[Move]) -> Result<(), String> {
         for next in moves {
@@ -157,8 +155,7 @@ impl<'a> Operator<'a> {
             let count = self.rng.below(3);
             self.write_objects(count)?;
         }
-        let elapsed = self.stress.cluster.world.now.since(Instant(0));
-        self.pass_days(PAUSE_MAX.saturating_sub(elapsed + HOUR))
+        self.pass_days(20 * DAY)
     }
 
     fn record(&mut self, what: &str) {

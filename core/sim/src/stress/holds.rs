@@ -6,6 +6,7 @@ use mews_core::{
     admin_api::call::Call,
     id::Hash,
     job::variables::Variable,
+    problem::DataState,
     store::{Snapshot, StoreError, Table, kept},
     table::{block::BlockCountRow, decode},
 };
@@ -23,7 +24,7 @@ const SNAPSHOTS_PER_HOST: u64 = 3;
 /// a daily job.
 const HOLD_DAYS_MAX: u32 = 9;
 
-/// Nothing expires for this long while data is in doubt.
+/// The operator waits this long for the end of a pause of expiry.
 const PAUSE_DAYS_MAX: u32 = 14;
 
 impl RunPlan {
@@ -114,11 +115,16 @@ impl Stress {
 
     /// From now on, the host converges only when its queue is empty.
     pub(crate) fn set_hold_to_zero(&mut self, host: usize) -> Result<(), String> {
-        let body = json!({ "variable": Variable::SnapshotHold.name(), "value": "0s" });
-        let answer = self.call_admin(host, Call::SetWorkerVariable, "node=self", &body)?;
+        self.set_hold(host, "0s")?;
         self.cluster.hosts[host].stop_checking_holds();
+        Ok(())
+    }
+
+    fn set_hold(&mut self, host: usize, value: &str) -> Result<(), String> {
+        let body = json!({ "variable": Variable::SnapshotHold.name(), "value": value });
+        let answer = self.call_admin(host, Call::SetWorkerVariable, "node=self", &body)?;
         if answer["error"] != json!({}) {
-            return Err(format!("host {host} does not end its holds: {answer}"));
+            return Err(format!("host {host} does not shorten its holds: {answer}"));
         }
         Ok(())
     }
@@ -144,11 +150,31 @@ impl Stress {
             }
             if paused_days < PAUSE_DAYS_MAX && self.is_expiry_paused() {
                 paused_days += 1;
+                if paused_days == PAUSE_DAYS_MAX && self.is_doubt_reported() {
+                    self.shorten_undo()?;
+                }
             } else {
                 days += 1;
             }
             self.cluster.skip_time(DAY);
         }
+    }
+
+    /// Only such a warning may keep a pause going until the operator acts.
+    fn is_doubt_reported(&self) -> bool {
+        let statuses = self.cluster.hosts.iter().filter_map(|it| it.status(&self.cluster.world));
+        let mut problems = statuses.flat_map(|status| status.list_problems());
+        problems.any(|problem| problem.kind().is_some_and(|kind| kind.data != DataState::Sound))
+    }
+
+    /// Ends the pause on each running host, by taking a second off its undo period.
+    fn shorten_undo(&mut self) -> Result<(), String> {
+        for host in 0..self.cluster.hosts.len() {
+            let Some(view) = self.cluster.hosts[host].view() else { continue };
+            let seconds = view.config.tuning.snapshot_hold.as_secs().saturating_sub(1);
+            self.set_hold(host, &format!("{seconds}s"))?;
+        }
+        Ok(())
     }
 
     /// Whether any host keeps deleted data because data is in doubt.

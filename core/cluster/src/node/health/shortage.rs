@@ -50,6 +50,8 @@ pub struct Shortage {
     pub available: Option<u64>,
     /// The least shortage after a write or a snapshot has found no room.
     pub step: u64,
+    /// The disks may not show all freed room yet, so a refusal may have ended.
+    pub is_outdated: bool,
 }
 
 impl Shortage {
@@ -216,6 +218,7 @@ impl ShortageWatch {
             is_undo_running: self.undo_seen_at.is_some_and(|at| now.since(at) < UNDO_LIFETIME),
             available: self.measured.available.map(|available| available.saturating_add(freed)),
             step: self.measured.step,
+            is_outdated: !self.freed.is_empty(),
         }
     }
 }
@@ -309,6 +312,8 @@ mod tests {
         watch.record_freed(at(20), 10);
         assert_eq!(watch.measure(at(20), 0).available, Some(120));
         assert_eq!([29, 30, 50].map(|second| watch.measure(at(second), 0).bytes), [30, 90, 100]);
+        watch.record_freed(at(60), 0);
+        assert_eq!([89, 90].map(|second| watch.measure(at(second), 0).is_outdated), [true, false]);
     }
 
     #[test]

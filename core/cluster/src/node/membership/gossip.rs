@@ -286,7 +286,7 @@ pub struct HoldSummary {
 /// A node keeps its deleted data because data is in doubt, or was within the last day.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseSummary {
-    /// The end of the pause, which moves closer when the doubt ends. `None` until a time is agreed.
+    /// The end of the pause if the doubt ended within the hour. `None` without an agreed time.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Timestamp>,
     /// The code of a problem. `None` if a loss or a recovery has raised none yet.

@@ -22,7 +22,10 @@ use mews_store::{
 };
 
 use super::unlink::ReapEntry;
-use crate::rows::{commit_local, remove_op};
+use crate::{
+    gc::pause::Boundary,
+    rows::{commit_local, remove_op},
+};
 
 /// The low bits of a parked due time, which have the time of the deletion. They wrap every 17
 /// years, and the deletions of that one day are then out of order.
@@ -55,6 +58,14 @@ impl WaitingRange {
         Timestamp(from.0 | (epoch << TIME_BITS) | time)
     }
 
+    /// The key from which the entries of this range are not spared.
+    pub(super) fn to_key(self, Boundary { epoch, time }: Boundary) -> Vec<u8> {
+        let unreferenced_at = Some(time);
+        let count =
+            BlockCountRow { last_epoch: Some(epoch), unreferenced_at, ..Default::default() };
+        key::queue_from(self.to_due(&count))
+    }
+
     pub(super) fn to_rows(self) -> RowRange {
         let parked_from = key::queue_from(key::PARKED_FROM);
         match self {
@@ -77,6 +88,12 @@ pub(super) fn is_due_at(row_key: &[u8], due: Timestamp) -> bool {
 /// Whether any block is trashed or parked.
 pub(crate) async fn has_waiting_blocks(cx: &Cx) -> Result<bool, PeerError> {
     Pager::local(cx, Table::Queue, (key::queue_from(key::TRASHED_FROM), None)).has_rows().await
+}
+
+/// The due time of the first entry in the queue.
+pub(crate) async fn read_first_due(cx: &Cx) -> Result<Option<Timestamp>, PeerError> {
+    let first = Pager::local(cx, Table::Queue, key::ALL).limit(1).next_row().await?;
+    Ok(first.and_then(|(row_key, _)| key::parse_queue_due(&row_key)))
 }
 
 /// The changes that give the entry of a block another due time.

@@ -5,7 +5,7 @@
 //! blocks, in the module `parked`.
 //!
 //! A hold is *extended* once it has outlasted the duration of the holds that never yield. Only such
-//! a hold ends for room.
+//! a hold ends for room, except when a pause leaves no other way to end a refusal of writes.
 
 use std::time::Duration;
 
@@ -17,13 +17,13 @@ use mews_cluster::{
     view::{AgreedTime, CorrectedTime},
 };
 use mews_domain::clock::{ClockState, TrustedTime, assess_clock};
-use mews_store::snapshots::HoldRow;
+use mews_store::{snapshots::HoldRow, table::key};
 
 use super::{
     DAY,
-    hold::{StoredHold, edit_daily, list_daily_holds, remove_daily},
+    hold::{StoredHold, edit_daily, edit_hold, list_daily_holds, remove_daily},
 };
-use crate::Job;
+use crate::{Job, gc::pause::Boundary};
 
 /// The facts that decide whether the hold of a daily snapshot has ended.
 #[derive(Clone, Copy, Debug)]
@@ -100,12 +100,23 @@ pub(crate) async fn count_extended(cx: &Cx, holds: &[StoredHold]) -> Result<usiz
     Ok(holds.iter().take_while(is_extended).count())
 }
 
-/// Ends the oldest hold if it is extended, so that the job `snapshot` removes its file. Returns
-/// whether a hold has ended.
-pub(super) async fn end_extended_hold(cx: &Cx) -> Result<bool, PeerError> {
+/// The number of spared holds, which are at the front of these daily holds.
+pub(crate) fn count_spared(holds: &[StoredHold], boundary: Option<Boundary>) -> usize {
+    holds.iter().take_while(|hold| boundary.is_some_and(|it| it.spares_hold(&hold.row))).count()
+}
+
+/// Ends the oldest hold that is not spared, so that the job `snapshot` removes its file. It must be
+/// extended, or with `is_urgent` only replaced. Returns whether a hold has ended.
+pub(super) async fn end_hold_for_room(
+    cx: &Cx,
+    boundary: Option<Boundary>,
+    is_urgent: bool,
+) -> Result<bool, PeerError> {
     let holds = list_daily_holds(cx).await?;
-    let [oldest, next, ..] = &holds[..] else { return Ok(false) };
-    if count_extended(cx, &holds).await? == 0 {
+    let holds = &holds[count_spared(&holds, boundary)..];
+    let [oldest, next, ..] = holds else { return Ok(false) };
+    let may_end = is_urgent && oldest.daily().replaced_at.is_some();
+    if !may_end && count_extended(cx, holds).await? == 0 {
         return Ok(false);
     }
     log::warn!("giving up the daily snapshot of {}: a disk is nearly full", to_iso8601(oldest.at));
@@ -118,6 +129,25 @@ pub(super) async fn end_extended_hold(cx: &Cx) -> Result<bool, PeerError> {
     remove_daily(cx, oldest.at).await?;
     cx.ask(control::StartJob(Job::Snapshot)).detach();
     Ok(true)
+}
+
+/// Lets the hold of the next daily snapshot, named `next_at`, keep the blocks of this one, and
+/// record that its rows are gone. A repetition changes nothing.
+pub(crate) async fn pass_blocks_on(
+    cx: &Cx,
+    hold: &StoredHold,
+    next_at: Timestamp,
+) -> Result<(), PeerError> {
+    edit_hold(cx, key::daily_snapshot(next_at), |next| {
+        let daily = next.daily.get_or_insert_default();
+        if hold.row.first_epoch < next.first_epoch {
+            next.first_epoch = hold.row.first_epoch;
+            daily.bytes = daily.bytes.saturating_add(hold.daily().bytes);
+        }
+        daily.shortened_until = daily.shortened_until.max(hold.daily().shortened_until);
+        daily.removed_until = daily.removed_until.max(hold.daily().replaced_at);
+    })
+    .await
 }
 
 #[cfg(test)]

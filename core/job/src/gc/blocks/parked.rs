@@ -7,9 +7,11 @@
 //! objects as a whole, and not a few blocks of every object. The range of the trash works in the
 //! same way.
 //!
-//! **Invariant:** a yield ends only extended holds, after their last block. Before a block yields,
-//! each hold on the block records the time of the block's deletion in `shortened_until`, and the
-//! status then promises only later deletions.
+//! During a pause of expiry, a yield begins at its [`Boundary`] instead of the front.
+//!
+//! **Invariant:** a yield ends a hold only after its last block. Before a block yields, each hold
+//! on the block records the time of the block's deletion in `shortened_until`, and the status then
+//! promises only later deletions.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -28,7 +30,7 @@ use mews_store::{
 
 use super::{
     entries::{WaitingRange, is_due_at, read_counts, reschedule_ops},
-    expiry::{count_extended, end_extended_hold},
+    expiry::{count_extended, end_hold_for_room},
     gate::{BlockGate, Cover, measure_or_assume},
     hold::{edit_daily, list_daily_holds},
     trashed::{self, TrashLedger},
@@ -36,6 +38,7 @@ use super::{
 };
 use crate::{
     JobOutcome,
+    gc::pause::{Boundary, read_boundary},
     pacing::{TimeSlice, rest_after_page},
     rows::{commit_local, remove_op},
 };
@@ -63,6 +66,17 @@ impl Tier {
             Self::Trashed => WaitingRange::Trashed,
         }
     }
+}
+
+/// The room that a run must still free.
+#[derive(Clone, Copy, Debug)]
+struct Demand {
+    /// It never rises during a run. Otherwise a later tier could yield before an earlier one.
+    shortage: u64,
+    /// Only later deletions yield.
+    boundary: Option<Boundary>,
+    /// The trash also evicts the blocks beyond its budget.
+    enforces_budget: bool,
 }
 
 /// What happens to the entry at the front of a range.
@@ -127,30 +141,58 @@ fn judge_entry(
 /// are parked in the order of their hashes, so a yield in between would take blocks of many
 /// objects.
 pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
-    // The shortage never rises during a run. Otherwise a later tier could yield before an earlier
-    // one.
-    let mut shortage = read_shortage(cx).await;
-    let mut outcome = free_tier(cx, Tier::Extended, &mut shortage).await?;
-    if shortage > 0 && end_extended_hold(cx).await? {
+    let boundary = read_boundary(cx).await?;
+    let mut demand = Demand { shortage: read_shortage(cx).await, boundary, enforces_budget: true };
+    let mut outcome = free_tier(cx, Tier::Extended, &mut demand).await?;
+    if demand.shortage > 0 && end_hold_for_room(cx, boundary, false).await? {
+        // The size of the snapshot's file is unknown. Unless writes are refused, it counts as
+        // enough until the disks were measured again.
         let is_refusing = cx.ask(control::MeasureShortage).await.refusing_for.is_some();
-        if !is_refusing {
-            // The size of the snapshot's file is unknown. It counts as enough until the disks were
-            // measured again.
-            cx.ask(control::ReportFreed(shortage)).await;
-            shortage = 0;
-        }
+        let freed = if is_refusing { 0 } else { demand.shortage };
+        cx.ask(control::ReportFreed(freed)).await;
+        demand.shortage -= freed;
     }
-    outcome = outcome.and(free_tier(cx, Tier::Trashed, &mut shortage).await?);
-    if shortage > 0 {
-        outcome = outcome.and(free_tier(cx, Tier::Daily, &mut shortage).await?);
+    outcome = outcome.and(free_tier(cx, Tier::Trashed, &mut demand).await?);
+    if demand.shortage > 0 {
+        outcome = outcome.and(free_tier(cx, Tier::Daily, &mut demand).await?);
+    }
+    if demand.shortage > 0 && boundary.is_some() {
+        outcome = outcome.and(end_refusal(cx, boundary).await?);
     }
     trashed::correct_gap(cx).await?;
     Ok(outcome)
 }
 
+/// Call when no block after the `boundary` is left. If writes are refused, gives up the later
+/// snapshots, and then one step of the spared data for each new measurement of the disks.
+async fn end_refusal(cx: &Cx, boundary: Option<Boundary>) -> Result<JobOutcome, PeerError> {
+    let mut outcome = JobOutcome::Done;
+    if cx.ask(control::MeasureShortage).await.refusing_for.is_none() {
+        return Ok(outcome);
+    }
+    while end_hold_for_room(cx, boundary, true).await? {
+        cx.ask(control::ReportFreed(0)).await;
+    }
+    let measured = cx.ask(control::MeasureShortage).await;
+    if measured.is_outdated {
+        return Ok(outcome);
+    }
+    let shortage = measured.bytes.min(measured.step);
+    let mut demand = Demand { shortage, boundary: None, enforces_budget: false };
+    for tier in [Tier::Extended, Tier::Trashed, Tier::Daily] {
+        outcome = outcome.and(free_tier(cx, tier, &mut demand).await?);
+    }
+    if demand.shortage > 0 && end_hold_for_room(cx, None, false).await? {
+        cx.ask(control::ReportFreed(0)).await;
+    }
+    Ok(outcome)
+}
+
 /// Deletes blocks from the front of the tier's range, until the first block that may stay. Lowers
-/// `shortage` to the bytes that the next tier must free.
-async fn free_tier(cx: &Cx, tier: Tier, shortage: &mut u64) -> Result<JobOutcome, PeerError> {
+/// the shortage to the bytes that the next tier must free.
+async fn free_tier(cx: &Cx, tier: Tier, demand: &mut Demand) -> Result<JobOutcome, PeerError> {
+    let yields_from = demand.boundary.map_or_default(|it| tier.range().to_key(it));
+    let mut has_skipped_spared = false;
     let slice = TimeSlice::begin(cx);
     let mut outcome = JobOutcome::Done;
     let mut has_found_entries = false;
@@ -167,33 +209,40 @@ async fn free_tier(cx: &Cx, tier: Tier, shortage: &mut u64) -> Result<JobOutcome
             outcome = JobOutcome::Failed;
         }
         commit_local(cx, page.repairs).await?;
-        *shortage = read_shortage(cx).await.min(*shortage);
-        let bytes_needed = match tier {
-            Tier::Extended | Tier::Daily => *shortage,
-            Tier::Trashed => trashed::read_excess(cx).await?.max(*shortage),
-        };
+        demand.shortage = read_shortage(cx).await.min(demand.shortage);
+        let mut bytes_needed = demand.shortage;
+        if tier == Tier::Trashed && demand.enforces_budget {
+            bytes_needed = bytes_needed.max(trashed::read_excess(cx).await?);
+        }
         let gate = BlockGate::load(cx).await?;
         if gate.awaits_sync {
             return Ok(outcome);
         }
-        let mut plan = plan_page(cx, &gate, tier, page.entries, bytes_needed).await?;
+        let mut plan = plan_page(cx, &gate, tier, page.entries, bytes_needed, &yields_from).await?;
         if tier == Tier::Trashed {
-            add_ledger_change(cx, &gate, &mut plan).await?;
+            add_ledger_change(cx, &gate, &mut plan, demand.boundary).await?;
         }
-        *shortage = shortage.saturating_sub(plan.bytes);
-        let has_stopped = plan.has_stopped;
+        demand.shortage = demand.shortage.saturating_sub(plan.bytes);
+        let stopped_at = plan.stopped_at.take();
         carry_out(cx, &gate, plan).await?;
-        if has_stopped {
-            return Ok(outcome);
+        if let Some(row_key) = stopped_at {
+            if bytes_needed == 0 || row_key >= yields_from {
+                return Ok(outcome);
+            }
+            pager.next = Some(yields_from.clone());
+            has_skipped_spared = true;
         }
         if pager.has_more() && slice.is_over(cx) {
-            *shortage = 0;
+            demand.shortage = 0;
             return Ok(outcome.and(JobOutcome::Paused));
         }
         if bytes_needed == 0 {
             rest_after_page(&pager, WorkKind::Backlog).await;
         }
         pager = pager.limit_at_most(PAGE_ROWS);
+    }
+    if has_skipped_spared {
+        return Ok(outcome);
     }
     // The range is empty now, so any bytes that are still counted for it are an error of the
     // estimates.
@@ -263,18 +312,19 @@ struct Plan {
     bytes: u64,
     /// The blocks that stay, and whose entries `ops` removes or moves.
     survivors: Vec<Departure>,
-    /// A block has got [`Verdict::Stop`], so no later page needs a look.
-    has_stopped: bool,
+    /// The key of the entry that has got [`Verdict::Stop`].
+    stopped_at: Option<Vec<u8>>,
 }
 
-/// Judges the entries in their order. The blocks of the tier yield until the deletions add up to
-/// `bytes_needed`.
+/// Judges the entries in their order. The blocks of the tier yield from the key `yields_from` on,
+/// until the deletions add up to `bytes_needed`.
 async fn plan_page(
     cx: &Cx,
     gate: &BlockGate,
     tier: Tier,
     entries: Vec<ReapEntry>,
     bytes_needed: u64,
+    yields_from: &[u8],
 ) -> Result<Plan, PeerError> {
     let yielding_holds = match tier {
         Tier::Extended if bytes_needed > 0 => count_extended(cx, &gate.daily_holds).await?,
@@ -292,7 +342,9 @@ async fn plan_page(
         for (entry, count) in group.iter().cloned() {
             let row = count.unwrap_or_default();
             let cover = gate.find_cover(&row);
-            let may_yield = is_short && cover.newest_daily.is_none_or(|hold| hold < yielding_holds);
+            let may_yield = is_short
+                && entry.0.as_slice() >= yields_from
+                && cover.newest_daily.is_none_or(|hold| hold < yielding_holds);
             let departure = Departure { entry: entry.clone(), count: row, bytes: 0 };
             match judge_entry(tier.range(), &entry.0, count, cover, may_yield) {
                 Verdict::Forget => plan.ops.push(remove_op(Table::Queue, entry.0)),
@@ -304,7 +356,7 @@ async fn plan_page(
                     continue;
                 }
                 Verdict::Stop => {
-                    plan.has_stopped = true;
+                    plan.stopped_at = Some(entry.0);
                     break;
                 }
             }
@@ -314,7 +366,7 @@ async fn plan_page(
             plan.bytes += measure_departures(cx, &mut deletions).await;
         }
         plan.deletions.extend(deletions);
-        if plan.has_stopped {
+        if plan.stopped_at.is_some() {
             break;
         }
     }
@@ -336,14 +388,19 @@ async fn measure_departures(cx: &Cx, departures: &mut [Departure]) -> u64 {
 }
 
 /// Lets a plan for the trashed range record the bytes that leave the trash, and its evictions.
-async fn add_ledger_change(cx: &Cx, gate: &BlockGate, plan: &mut Plan) -> Result<(), PeerError> {
+async fn add_ledger_change(
+    cx: &Cx,
+    gate: &BlockGate,
+    plan: &mut Plan,
+    boundary: Option<Boundary>,
+) -> Result<(), PeerError> {
     if plan.deletions.is_empty() && plan.survivors.is_empty() {
         return Ok(());
     }
     measure_departures(cx, &mut plan.survivors).await;
     let mut ledger = TrashLedger::load(cx).await?;
     for departure in plan.deletions.iter().chain(&plan.survivors) {
-        ledger.subtract_entry(&departure.entry.0, departure.bytes);
+        ledger.subtract_entry(&departure.entry.0, departure.bytes, boundary);
     }
     for Departure { count, .. } in &plan.deletions {
         if gate.find_cover(count).is_in_window {

@@ -32,7 +32,10 @@ use super::{
     hold::list_daily_holds,
     unlink::ReapEntry,
 };
-use crate::{gc::pause::read_expiry_time, rows::commit_if};
+use crate::{
+    gc::pause::{Boundary, read_expiry_time},
+    rows::commit_if,
+};
 
 /// Only the job `queue` changes a sound ledger, so it needs no guard.
 pub(crate) const LEDGER_ROW: MetaRow<TrashLedger> = MetaRow::new(MetaKey::TrashBlocks);
@@ -112,10 +115,16 @@ impl TrashLedger {
         self.bytes.values().copied().fold(0, u64::saturating_add)
     }
 
-    /// Call for each entry that leaves the front of the range.
-    pub(super) fn subtract_entry(&mut self, row_key: &[u8], bytes: u64) {
+    /// Call for each entry that leaves the front of the range, or of its part after the `boundary`.
+    pub(super) fn subtract_entry(
+        &mut self,
+        row_key: &[u8],
+        bytes: u64,
+        boundary: Option<Boundary>,
+    ) {
         let epoch = parse_trashed_epoch(row_key);
-        self.bytes.retain(|other, _| *other >= epoch);
+        self.bytes
+            .retain(|other, _| *other >= epoch || boundary.is_some_and(|it| *other <= it.epoch));
         self.bytes.entry(epoch).and_modify(|sum| *sum = sum.saturating_sub(bytes));
     }
 

@@ -25,38 +25,89 @@ fn check_reviews(reviews: &[(Facts, bool)]) {
     }
 }
 
+fn unreadable(number: u32) -> Facts {
+    let mut facts = doubt(number);
+    facts.problems.push(code::UNREADABLE_OBJECTS.name.to_owned());
+    facts
+}
+
+/// The day of the boundary after these reviews, whose epochs are their days.
+fn find_boundary_day(reviews: &[Facts]) -> Option<u64> {
+    let mut row = PauseRow::default();
+    for facts in reviews {
+        let epoch = facts.now.map_or(0, |now| (now.0 - day(0).0) / (day(1).0 - day(0).0));
+        row.advance(&Facts { epoch, ..facts.clone() });
+    }
+    row.find_boundary().map(|boundary| boundary.epoch)
+}
+
+const ALL_SPARED: Option<u64> = Some(Boundary::END.epoch);
+
 #[test]
-fn second_pause_needs_a_whole_day_without_doubt() {
-    check_reviews(&[
-        (doubt(0), false),
-        (doubt(13), false),
-        (doubt(14), true),
-        (clear(15), true),
-        (doubt(15), true),
-        (clear(16), true),
-        (doubt(17), false),
-        (clear(18), false),
-        (clear(19), true),
-    ]);
+fn pause_ends_only_a_day_after_the_doubt() {
+    let during = [(doubt(0), false), (doubt(400), false), (clear(401), false), (doubt(401), false)];
+    check_reviews(&[&during[..], &[(clear(402), false), (clear(403), true)]].concat());
 }
 
 #[test]
-fn new_loss_begins_another_pause_once() {
+fn boundary_is_stored_once_a_day_after_the_pause_has_begun() {
+    let undated = Facts { now: None, ..doubt(0) };
+    let behind = |number| Facts { first_due: Some(day(0)), ..doubt(number) };
+    let following = |number| Facts { is_peer_paused: true, ..clear(number) };
+    for (reviews, expected) in [
+        (vec![clear(0)], None),
+        (vec![doubt(0), doubt(0)], ALL_SPARED),
+        (vec![undated.clone()], ALL_SPARED),
+        (vec![undated, doubt(7)], ALL_SPARED),
+        (vec![doubt(0), doubt(1), doubt(9)], Some(1)),
+        (vec![doubt(0), behind(7), doubt(8)], Some(8)),
+        (vec![doubt(365), doubt(1), doubt(2)], Some(2)),
+        (vec![following(0), following(1), following(9)], Some(1)),
+        (vec![following(0), following(1), clear(2)], None),
+        (vec![doubt(0), doubt(1), clear(2), clear(3)], None),
+    ] {
+        assert_eq!(find_boundary_day(&reviews), expected, "{reviews:?}");
+    }
+}
+
+#[test]
+fn new_loss_spares_everything_for_a_day_and_moves_the_boundary_once() {
     let dated = |number| Facts { loss_dates: vec![day(20)], ..doubt(number) };
     let declared = |number| Facts { loss_version: Some(7), ..doubt(number) };
-    let unreadable = |number| Facts {
-        problems: vec![code::UNREADABLE_OBJECTS.name.to_owned()],
-        ..clear(number)
-    };
     let losses: [fn(u32) -> Facts; 3] = [dated, declared, unreadable];
     for loss in losses {
-        let before = [(doubt(0), false), (doubt(19), true)];
-        let after = [(loss(20), false), (loss(33), false), (loss(34), true), (loss(60), true)];
-        check_reviews(&[&before[..], &after[..]].concat());
+        let reviews = [doubt(0), doubt(1), loss(20), loss(21), loss(60), loss(61)];
+        assert_eq!(find_boundary_day(&reviews[..3]), ALL_SPARED);
+        assert_eq!(find_boundary_day(&reviews), Some(21));
     }
-    // Neither a finding during the pause nor a date in the future extends it.
-    check_reviews(&[(doubt(0), false), (unreadable(5), false), (unreadable(14), true)]);
-    check_reviews(&[(dated(0), false), (dated(5), false), (dated(14), true)]);
+    assert_eq!(find_boundary_day(&[dated(0), dated(1), dated(5)]), Some(1), "a future date");
+    let recovery = [fetching(0), fetching(1), fetching(2), doubt(30), doubt(31)];
+    assert_eq!(find_boundary_day(&recovery), Some(31));
+}
+
+#[test]
+fn gossiped_end_stays_within_two_days_and_changes_once_an_hour() {
+    let mut row = PauseRow::default();
+    for number in [0, 13, 100] {
+        let later = Facts { now: Some(day(number).after(Duration::from_mins(1))), ..doubt(0) };
+        row.advance(&doubt(number));
+        let summary = row.summarize_pause(&doubt(number)).unwrap();
+        assert!((day(number + 1)..day(number + 2)).contains(&summary.until.unwrap()));
+        assert_eq!(row.summarize_pause(&later), Some(summary));
+    }
+}
+
+#[test]
+fn stored_pause_without_a_boundary_spares_everything_and_continues() {
+    let period = || Some(DoubtPeriod { since: Some(day(0)), ..DoubtPeriod::default() });
+    let with_doubt = PauseRow { doubt: period(), ..PauseRow::default() };
+    let with_late_check = PauseRow { late_check: period(), ..PauseRow::default() };
+    for mut row in [with_doubt, with_late_check] {
+        assert_eq!(row.find_boundary(), Some(Boundary::END));
+        assert!(!row.advance(&clear(9)));
+        assert_eq!(row.find_boundary(), Some(Boundary::END));
+        assert!(row.advance(&clear(10)));
+    }
 }
 
 #[test]
@@ -75,23 +126,24 @@ fn declaration_that_brings_the_agreed_time_back_pauses_before_any_problem_is_rep
 #[test]
 fn pause_counts_only_agreed_time() {
     let undated = Facts { now: None, ..doubt(0) };
-    check_reviews(&[(undated, false), (doubt(30), false), (doubt(43), false), (doubt(44), true)]);
+    check_reviews(&[(undated, false), (clear(30), false), (clear(31), true)]);
     // The clocks were a year ahead at first.
-    check_reviews(&[(doubt(365), false), (doubt(1), false), (doubt(15), true)]);
+    check_reviews(&[(doubt(365), false), (clear(365), false), (clear(1), false), (clear(2), true)]);
 }
 
 #[test]
 fn recovery_stops_expiry_at_any_time_but_adds_none() {
     let recovering = |facts| Facts { is_recovering: true, ..facts };
     check_reviews(&[(recovering(clear(0)), false), (clear(0), true)]);
-    check_reviews(&[(doubt(0), false), (recovering(doubt(20)), false), (doubt(20), true)]);
 }
 
 #[test]
-fn pause_of_a_peer_binds_only_a_node_that_has_missed_the_doubt() {
+fn pause_of_a_peer_stops_expiry_but_adds_no_time() {
     let beside_pause = |facts| Facts { is_peer_paused: true, ..facts };
     check_reviews(&[(beside_pause(clear(0)), false), (clear(0), true)]);
-    check_reviews(&[(doubt(0), false), (beside_pause(doubt(14)), true)]);
+    let mut row = PauseRow::default();
+    row.advance(&beside_pause(clear(0)));
+    assert_eq!(row.summarize_pause(&clear(0)), None, "two nodes would follow each other for ever");
 }
 
 fn handing_over(number: u32) -> Facts {
@@ -112,8 +164,7 @@ fn long_recovery_or_hand_over_keeps_data_for_a_day_after_its_end() {
     check_reviews(&[
         (handing_over(0), true),
         (handing_over(1), false),
-        (handing_over(14), false),
-        (handing_over(15), true),
+        (handing_over(15), false),
         (clear(20), false),
         (clear(21), true),
     ]);
@@ -128,7 +179,7 @@ fn short_recovery_adds_no_time_even_before_an_outage() {
 
 #[test]
 fn late_check_keeps_data_although_an_outage_has_outlasted_the_pause() {
-    let late = |number| Facts { is_check_late: true, ..clear(number) };
+    let late = |number| Facts { awaits_check: true, ..clear(number) };
     check_reviews(&[
         (doubt(0), false),
         (clear(0), false),
@@ -137,14 +188,6 @@ fn late_check_keeps_data_although_an_outage_has_outlasted_the_pause() {
         (clear(20), false),
         (clear(21), true),
     ]);
-}
-
-#[test]
-fn late_check_does_not_renew_the_pause_of_an_unanswered_warning() {
-    let late = |number| Facts { is_check_late: true, ..doubt(number) };
-    check_reviews(&[(doubt(0), false), (late(5), false), (doubt(13), false), (doubt(14), true)]);
-    check_reviews(&[(doubt(0), false), (late(20), false), (doubt(20), false), (doubt(21), true)]);
-    check_reviews(&[(late(0), false), (late(13), false), (late(14), true)]);
 }
 
 #[test]
@@ -160,20 +203,10 @@ fn restart_does_not_forget_the_age_of_a_recovery() {
 }
 
 #[test]
-fn second_finding_of_unreadable_objects_pauses_beside_an_old_warning() {
-    let unreadable = |number| {
-        let mut facts = doubt(number);
-        facts.problems.push(code::UNREADABLE_OBJECTS.name.to_owned());
-        facts
-    };
-    check_reviews(&[
-        (unreadable(0), false),
-        (unreadable(20), true),
-        // The reporting node restarts.
-        (doubt(21), true),
-        (unreadable(21), true),
-        (doubt(30), true),
-        (doubt(31), true),
-        (unreadable(90), false),
-    ]);
+fn second_finding_of_unreadable_objects_is_a_new_loss_only_after_a_day_without_one() {
+    // The reporting node restarts on day 21.
+    let first = [unreadable(0), unreadable(20), doubt(21), unreadable(21), unreadable(22)];
+    assert_eq!(find_boundary_day(&first), Some(20));
+    let second = [doubt(30), doubt(31), unreadable(90), unreadable(91)];
+    assert_eq!(find_boundary_day(&[&first[..], &second].concat()), Some(91));
 }
