@@ -153,8 +153,10 @@ class Story:
         home = self.home
         self.wait_for_next_day(home)
         wait_until("the status tells about the snapshot", lambda: (undo := home.read_status()["undo"])["since"] or undo["nearlyFullNodes"])
+        # Switching the snapshots off has emptied the only trash that was as old as the bucket.
+        since = home.run("date -u +%FT%T.%3NZ").strip()
         home.run("mews bucket delete photos --force")
-        self.parents.run(Page("undo.md").take("--since 2h"), expect="Restored 1 object.")
+        self.parents.run(Page("undo.md").take("--since 2h").replace("2h", since), expect="Restored 1 object.")
         self.wait_for_photo(self.office)
 
         home.run("mews bucket delete photos --force")

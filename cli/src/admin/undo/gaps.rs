@@ -1,6 +1,6 @@
 //! The periods in which the trash of a node is incomplete.
 
-use mews_admin_api::api::{UndoFact, UndoGap, UndoGapKind};
+use mews_admin_api::api::{UndoFact, UndoGap, UndoGapKind, UndoSums};
 use mews_base::time::Timestamp;
 
 use super::plan::format_parts;
@@ -15,20 +15,24 @@ pub(super) fn describe_gaps(
     UndoFact::describe_gaps(new).iter().map(|fact| format_parts(&fact.parts, now)).collect()
 }
 
-/// A reason for an exit code of 1: the undo cannot name the objects of evicted entries.
-pub(super) fn find_eviction(gaps: &[UndoGap]) -> Option<&'static str> {
-    if !gaps.iter().any(|gap| gap.kind == UndoGapKind::RowsEvicted) {
-        return None;
+/// A reason for an exit code of 1: the undo cannot name the objects that no trash has.
+pub(super) fn find_harmful_gap(sums: &UndoSums) -> Option<&'static str> {
+    if sums.gaps.iter().any(|gap| gap.kind == UndoGapKind::RowsEvicted) {
+        return Some(
+            "the undo may be incomplete because a node has purged records of this bucket. Check \
+             the bucket's objects, especially those from the day before the accident",
+        );
     }
-    Some(
-        "the undo may be incomplete because a node has purged records of this bucket. Check the \
-         bucket's objects, especially those from the day before the accident",
+    sums.has_uncovered_gap.then_some(
+        "the undo may be incomplete because no running node has a complete trash for this period. \
+         If you have replaced or removed a node since then, start it and repeat the undo. \
+         Otherwise, check the bucket's objects",
     )
 }
 
 #[cfg(test)]
 mod tests {
-    use mews_admin_api::api::{UndoPage, UndoSums};
+    use mews_admin_api::api::UndoPage;
 
     use super::*;
 
@@ -61,11 +65,18 @@ mod tests {
     }
 
     #[test]
-    fn only_evicted_metadata_fails_the_command() {
-        for (kind, fails) in
-            [("not-kept", false), ("data-evicted", false), ("metadata-evicted", true)]
-        {
-            assert_eq!(find_eviction(&[make_gap("aa", kind, LATE)]).is_some(), fails, "{kind}");
+    fn only_evicted_metadata_and_a_gap_that_no_node_covers_fail_the_command() {
+        for (kind, has_uncovered_gap, fails) in [
+            ("not-kept", false, false),
+            ("not-kept", true, true),
+            ("data-evicted", false, false),
+            ("metadata-evicted", false, true),
+        ] {
+            let gaps = vec![make_gap("aa", kind, LATE)];
+            let mut sums = UndoSums::default();
+            sums.add_page(UndoPage { gaps, has_uncovered_gap, ..UndoPage::default() });
+            sums.add_page(UndoPage::default());
+            assert_eq!(find_harmful_gap(&sums).is_some(), fails, "{kind}, {has_uncovered_gap}");
         }
     }
 }

@@ -213,8 +213,8 @@ fn report_outcome(
     let mut reasons = Vec::from_iter(find_missing_objects(last, total));
     reasons.extend(plan::describe_skipped(plan, request));
     reasons.extend(mode.describe_unknown_start().map(str::to_owned));
-    let eviction = gaps::find_eviction(&plan.gaps).or(gaps::find_eviction(&last.gaps));
-    reasons.extend(eviction.map(str::to_owned));
+    let gap = gaps::find_harmful_gap(plan).or(gaps::find_harmful_gap(last));
+    reasons.extend(gap.map(str::to_owned));
     if lacks_node_with_data(client, plan, last) {
         reasons.push(describe_missing_snapshots(plan, &advice::format_times(request)));
     }

@@ -174,6 +174,10 @@ pub struct UndoPage {
     /// only until its first write.
     #[serde(default)]
     pub gaps: Vec<UndoGap>,
+    /// For some keys, no node that has answered has a complete trash from `since` on, or from the
+    /// start of the undo period if that is later. Objects may then be missing without being named.
+    #[serde(default)]
+    pub has_uncovered_gap: bool,
     /// The nodes are still making the snapshots that `overwrite` needs. Nothing has changed;
     /// continue with `next`.
     pub is_waiting: bool,

@@ -139,8 +139,8 @@ fn describe_gap(alike: &[&UndoGap]) -> Option<UndoFact> {
             Kind::Remark,
             "The trash of ",
             " does not cover deletions and overwrites before ",
-            ". Objects that were deleted or overwritten before then, when less than a day old, may \
-             be missing or be restored with earlier contents.",
+            ". Objects that were deleted or overwritten before then may be missing or be restored \
+             with earlier contents, unless another trash or a daily snapshot has them.",
         ),
         UndoGapKind::RowsEvicted => (
             Kind::RecordsPurged,
@@ -403,6 +403,12 @@ impl UndoSums {
         let fact = UndoFact::new(Kind::EarlierGap, "The trash has a gap up to ");
         let fact = fact.add_time(self.earlier_gap_until.as_deref()?);
         Some(fact.add_text(", so this plan may miss earlier overwrites."))
+    }
+
+    pub(super) fn describe_uncovered_gap(&self) -> Option<UndoFact> {
+        let text = "No running node has a complete trash for this period. Objects may be missing or \
+                    be restored with earlier contents without being reported.";
+        self.has_uncovered_gap.then(|| UndoFact::new(Kind::RecordsPurged, text))
     }
 
     /// By this time, operators can tell their own new website from the work of a thief.

@@ -68,6 +68,8 @@ pub struct UndoSums {
     pub quota_room: Option<QuotaRoom>,
     pub has_trash: bool,
     pub gaps: Vec<UndoGap>,
+    #[serde(default)]
+    pub has_uncovered_gap: bool,
     /// The `since` of a second undo that brings back the contents that this one has replaced.
     pub reversal_time: Option<String>,
     #[serde(skip)]
@@ -174,6 +176,7 @@ impl UndoSums {
         self.is_shortened |= page.is_shortened;
         self.has_versions |= page.has_versions;
         self.has_trash |= page.has_trash;
+        self.has_uncovered_gap |= page.has_uncovered_gap;
         self.former_bucket = self.former_bucket.take().or(page.former_bucket);
         self.oldest_snapshot = self.oldest_snapshot.take().or(page.oldest_snapshot);
         self.public_since = self.public_since.take().or(page.public_since);
@@ -268,7 +271,8 @@ impl UndoSums {
         let mut facts =
             if request.dry_run { self.describe_plan(request) } else { self.describe_quota() };
         facts.extend(self.describe_publication());
-        // After the work, only purged records can hide an object that the result does not name.
+        facts.extend(self.describe_uncovered_gap());
+        // After the work, only purged records can hide further objects from the result.
         let is_relevant = |gap: &&UndoGap| request.dry_run || gap.kind == UndoGapKind::RowsEvicted;
         facts.extend(UndoFact::describe_gaps(self.gaps.iter().filter(is_relevant)));
         let missing = self.missing_nodes.iter();

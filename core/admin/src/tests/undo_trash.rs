@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use mews_admin_api::api::{ObjectCount, OmissionReason, QuotaRoom, UndoGapKind, UndoPage};
 use mews_cluster::job::Job;
-use mews_core::testing::{Req, cluster::Delivery};
+use mews_core::testing::{
+    Req,
+    cluster::{Delivery, build_layout},
+};
 use mews_store::{Table, Writer as _};
 
 use super::{
@@ -465,6 +468,42 @@ fn a_bucket_that_is_created_with_its_store_has_no_gap() {
         let plan = store.run_page(json!({ "bucket": "first", "dryRun": true }));
         assert_eq!(plan.gaps.into_iter().map(|gap| gap.kind).collect::<Vec<_>>(), gaps);
     }
+}
+
+#[test]
+fn a_gap_is_uncovered_only_if_no_present_or_former_holder_has_its_trash() {
+    for holders in [vec![1], vec![0, 1, 2]] {
+        let mut store = Store::new(3);
+        let first = build_layout(2, 3, |_| vec![0]);
+        store.cluster.set_layouts(&[&first], 2);
+        store.run_jobs(&[Job::Trash]);
+        store.mark_time();
+        store.cluster.set_layouts(&[&build_layout(3, 3, |_| holders.clone())], 3);
+        store.run_jobs(&[Job::Trash]);
+        let plan = store.make_plan();
+        assert!(!plan.gaps.is_empty() && !plan.has_uncovered_gap, "{holders:?}: {plan:?}");
+
+        store.cluster.set_down(&[0]);
+        let request = store.build_request(json!({ "dryRun": true, "summarize": true }));
+        let page = store.cluster.admin(1, "UndoDeletions", &request).ok();
+        assert_eq!(page["hasUncoveredGap"], true, "{holders:?}");
+        assert!(page["summary"]["facts"].to_string().contains("No running node has a complete"));
+    }
+}
+
+#[test]
+fn a_gap_is_uncovered_only_within_the_undo_period() {
+    let mut store = Store::with_trash(1);
+    store.mark_time();
+    store.pass_hours(1);
+    assert!(!store.make_plan().has_uncovered_gap);
+    // A start in which the job has not run breaks the trash.
+    store.cluster.hosts[0].view_mut().boot += 2;
+    store.pass_hours(95);
+    assert!(store.make_plan().has_uncovered_gap);
+    store.pass_hours(2);
+    let plan = store.make_plan();
+    assert!(!plan.gaps.is_empty() && !plan.has_uncovered_gap, "{plan:?}");
 }
 
 #[test]

@@ -13,6 +13,10 @@ use super::{bucket::UndoSource, coverage::has_quorums, listing::KeyPage};
 /// in each plan.
 const START_DELAY_MAX: Duration = Duration::from_secs(2);
 
+/// Each trash begins at the horizon, which moves on, and which each node reads from its own clock.
+/// Without this margin, every undo that reaches back to the horizon would seem to have a gap.
+const HORIZON_MARGIN: Duration = Duration::from_mins(15);
+
 /// The trash of one node, as far as it concerns one bucket.
 #[derive(Clone, Debug)]
 pub(super) struct TrashSource {
@@ -82,6 +86,29 @@ pub(super) fn list_gaps(
         }
     }
     gaps
+}
+
+/// Whether some shard has no present or former holder whose trash covers the requested part of the
+/// undo period. A quorum would be too much to ask: after a node has joined, or has replaced another
+/// one, each undo would fail for four days.
+pub(super) fn has_uncovered_gap(
+    cx: &Cx,
+    source: &UndoSource,
+    trashes: &[TrashSource],
+    horizon: Timestamp,
+    since: Timestamp,
+) -> bool {
+    let view = cx.view();
+    let period_start = match view.config.tuning.trash_lifetime() {
+        // No time is agreed, so the horizon is unknown.
+        Some(lifetime) if horizon == Timestamp(0) => cx.now().wall.before(lifetime),
+        Some(_) | None => horizon,
+    };
+    let from = since.max(period_start.after(HORIZON_MARGIN));
+    let complete = trashes.iter().filter(|trash| trash.covers_bucket(&source.row, from));
+    let complete: Vec<NodeId> = complete.map(|trash| trash.node).collect();
+    let is_covered = |shard| view.ring.sources(shard).iter().any(|node| complete.contains(node));
+    !source.list_positions().into_iter().all(is_covered)
 }
 
 /// The end of the last gap between `horizon` and `since`. Such a gap costs this undo no object, but

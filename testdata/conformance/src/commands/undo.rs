@@ -45,6 +45,16 @@ fn start_without_daily_snapshots(binary: &Path) -> CliRunner {
     cli
 }
 
+/// Runs an undo that fails only because no trash covers its period. Returns its output.
+fn run_without_trash(cli: &CliRunner, args: &[&str]) -> String {
+    let output = cli.output(args);
+    let reasons = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(reasons.contains("no running node has a complete trash"), "{output:?}");
+    assert!(!reasons.contains("skipped"), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
 fn store_photos(cli: &CliRunner) {
     for (key, size) in PHOTOS {
         assert_eq!(signed::put(&cli.daemon, key, &make_content(size)).status, 200);
@@ -149,16 +159,18 @@ fn deleted_bucket_comes_back_by_the_advised_command(binary: &Path) {
     let output = cli.run_ok(&["bucket", "delete", BUCKET, "--force", "--yes"]);
     let undo = find_command(&output, "undo").expect(&output);
     cli.expect_err(&undo, 2, "add --yes to confirm");
-    cli.expect(&[&undo[..], &["--dry-run"]].concat(), "3 objects");
+    let plan = run_without_trash(cli, &[&undo[..], &["--dry-run"]].concat());
+    assert!(plan.contains("3 objects"), "{plan}");
     cli.expect(&["bucket", "list"], "No buckets.");
 
     let undo = [&undo[..], &["--yes"]].concat();
-    let output = cli.run_ok(&undo);
+    let output = run_without_trash(cli, &undo);
     assert!(output.contains("Restored 3 objects."), "{output}");
     assert_eq!(signed::get(&cli.daemon, "cat.jpg").status, 403);
     cli.run_ok(&find_command(&output, "bucket allow").expect(&output));
     assert_photos_are_back(cli);
-    cli.expect(&undo, "There is nothing to restore.");
+    let repeated = run_without_trash(cli, &undo);
+    assert!(repeated.contains("There is nothing to restore."), "{repeated}");
     assert!(read_tree(&snapshots) == files, "the undo has changed the snapshot");
 }
 
@@ -217,7 +229,7 @@ fn second_undo_reverses_an_overwrite(binary: &Path) {
 }
 
 fn new_readers_need_a_confirmation_that_yes_does_not_give(binary: &Path) {
-    let cli = &start_without_daily_snapshots(binary);
+    let cli = &CliRunner::start(binary);
     store_photos_in_a_snapshot(cli);
     delete_photos(cli);
     cli.run_ok(&["bucket", "public", BUCKET, "--read"]);
