@@ -182,7 +182,7 @@ fn assess_removal(status: &GetClusterStatusResponse, id: &str, name: &str) -> Wa
     }
     // The field is null for a node that has stored nothing, such as a gateway.
     if node.may_be_switched_off.unwrap_or(!node.draining) {
-        return WaitStatus::Complete(advise_switching_off(name));
+        return WaitStatus::Complete(advise_switching_off(status, node, name));
     }
     let may_delay = |node: &String| node == id || down.contains(node);
     let obstacle = list_causes(status).find(|it| {
@@ -288,6 +288,17 @@ mod tests {
 
     use super::*;
     use crate::admin::value::sample;
+
+    #[test]
+    fn end_of_a_removal_says_until_when_the_disk_serves_the_undo() {
+        let status = sample(&json!({
+            "nodes": [{ "id": "aa", "mayBeSwitchedOff": true }],
+            "undo": { "formerHolders": { "aa": "2026-03-06T12:00:00.000Z" } },
+        }));
+        let WaitStatus::Complete(text) = assess_removal(&status, "aa", "cabin") else { panic!() };
+        let expected = "switch it off. Its disk serves the undo until 2026-03-06T12:00:00Z";
+        assert!(text.contains(expected), "{text}");
+    }
 
     #[test]
     fn removal_ends_only_when_the_node_may_be_switched_off() {

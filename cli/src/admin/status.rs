@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_admin_api::{
-    advice::advise_wiping,
+    advice::{advise_on_undo, advise_wiping},
     api::{BackupResp, DiskStateResp, GetClusterStatusResponse, NodeResp, ProblemResp, RemedyResp},
     call,
     node_names::NodeNames,
@@ -60,7 +60,8 @@ pub(super) fn show_summary(
         .lines(super::undo::describe_pause(status))
         .lines(deleted_data)
         .lines(removed.map(|node| {
-            advise_switching_off(&label_node(&names, node)) + advise_wiping(status, node)
+            advise_switching_off(status, node, &label_node(&names, node))
+                + advise_wiping(status, node)
         }))
         .lines(describe_upgrade(status, &names))
         .lines(describe_unoptimised_nodes(status))
@@ -121,8 +122,12 @@ fn label_node(names: &NodeNames, node: &NodeResp) -> String {
     name + &address.unwrap_or_default()
 }
 
-pub(super) fn advise_switching_off(name: &str) -> String {
-    format!("The cluster no longer needs {name}: switch it off.")
+pub(super) fn advise_switching_off(
+    status: &GetClusterStatusResponse,
+    node: &NodeResp,
+    name: &str,
+) -> String {
+    format!("The cluster no longer needs {name}: switch it off.{}", advise_on_undo(status, node))
 }
 
 fn show_last_backup(backups: &[BackupResp]) -> Page {

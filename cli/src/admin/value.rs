@@ -1,7 +1,7 @@
 //! Formats fields of the Admin API's answers.
 
 use mews_admin_api::api;
-pub use mews_admin_api::value::shorten_id;
+pub use mews_admin_api::value::{format_time, shorten_id};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -47,15 +47,6 @@ pub fn join_or_dash(names: &[String]) -> String {
 /// A row with a name and its value.
 pub fn labelled_row(name: &str, value: impl ToString) -> Vec<String> {
     vec![name.to_owned(), value.to_string()]
-}
-
-/// A time without fractions of a second; `-` if it is missing.
-pub fn format_time(text: &str) -> String {
-    match text.split_once('.') {
-        Some((seconds, _)) if text.ends_with('Z') => format!("{seconds}Z"),
-        _ if text.is_empty() => "-".to_owned(),
-        _ => text.to_owned(),
-    }
 }
 
 /// The expiry; `never` if there is none.

@@ -9,7 +9,7 @@ use mews_base::size::BinarySize;
 use crate::{
     api::{Advice, CopyingResp, GetClusterStatusResponse, LayoutWait, NodeResp, WaitingStep},
     node_names::NodeNames,
-    value::shorten_id,
+    value::{format_time, shorten_id},
 };
 
 fn note(text: impl Into<String>) -> Advice {
@@ -109,6 +109,18 @@ pub fn warn_of_lost_nodes(names: &NodeNames, lost: &[String]) -> String {
     format!("{subject}. If one of their disks turns up, its objects may need the unclaimed data.")
 }
 
+/// For a drained node whose deleted data no other node has.
+pub fn advise_on_undo(status: &GetClusterStatusResponse, node: &NodeResp) -> String {
+    let until = status.undo.as_ref().and_then(|undo| undo.former_holders.get(&node.id));
+    until.map_or_default(|until| {
+        format!(
+            " Its disk serves the undo until {}: without it, you cannot undo the deletions and \
+             overwrites from before its removal.",
+            format_time(until)
+        )
+    })
+}
+
 /// For a drained node that was declared lost, and so has erased nothing.
 pub fn advise_wiping(status: &GetClusterStatusResponse, node: &NodeResp) -> &'static str {
     if status.lost_nodes.iter().flatten().any(|id| *id == node.id) {
@@ -123,7 +135,9 @@ fn describe_node(status: &GetClusterStatusResponse, node: &NodeResp) -> Vec<Advi
     let recovering = node
         .recovering
         .then(|| format!("{name} is fetching missing rows; meanwhile, other replicas serve them."));
-    let drained = (node.is_up && node.may_be_switched_off == Some(true))
-        .then(|| format!("{name} is drained and can be shut down.{}", advise_wiping(status, node)));
+    let drained = (node.is_up && node.may_be_switched_off == Some(true)).then(|| {
+        let undo = advise_on_undo(status, node);
+        format!("{name} is drained and can be shut down.{undo}{}", advise_wiping(status, node))
+    });
     recovering.into_iter().chain(drained).map(note).collect()
 }

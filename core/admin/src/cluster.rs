@@ -77,7 +77,12 @@ pub(super) async fn get_status_with_policies(
     let mut answer = api::GetClusterStatusResponse { backups, ..get_status(&status) };
     if let Some(undo) = &mut answer.undo {
         let has_reach = undo.since.is_some() || undo.trash_since.is_some();
-        undo.is_off = !has_reach && !wants_daily_holds(cx.view().config.tuning);
+        let tuning = cx.view().config.tuning;
+        undo.is_off = !has_reach && !wants_daily_holds(tuning);
+        if let Some(lifetime) = tuning.trash_lifetime() {
+            undo.former_holders = crate::undo::date_former_holders(&status, lifetime);
+            answer.advice = advice::describe_status(&answer);
+        }
     }
     remedy::offer_restores(&mut answer);
     Ok(answer)

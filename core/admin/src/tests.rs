@@ -199,7 +199,7 @@ fn single_node_status_has_the_expected_json() {
         "undo": {
             "since": null, "nodes": [], "nearlyFullNodes": [], "isAvailable": true, "isOff": false,
             "trashSince": null, "trashBytes": 0, "hasDroppedEarly": false,
-            "pause": null, "recoveringNodes": [],
+            "pause": null, "recoveringNodes": [], "formerHolders": {},
         },
         "wantedCopies": 1, "goneNodes": [],
         "problems": [], "acceptedProblems": [],

@@ -1,5 +1,7 @@
 //! Answers about the cluster and its nodes.
 
+use std::collections::BTreeMap;
+
 use mews_base::size::BinarySize;
 use serde::{Deserialize, Serialize};
 
@@ -89,6 +91,10 @@ pub struct UndoResp {
     /// The IDs of the nodes whose recovery keeps deleted data from expiring.
     #[serde(default)]
     pub recovering_nodes: Vec<String>,
+    /// By ID, the removed nodes whose trash reaches further back than that of the present nodes,
+    /// each with the time until which an undo may need it.
+    #[serde(default)]
+    pub former_holders: BTreeMap<String, String>,
 }
 
 /// Why deleted data does not expire, and until when.

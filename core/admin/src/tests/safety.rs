@@ -376,6 +376,20 @@ fn a_leaving_node_is_offered_again_while_copies_are_missing() {
 }
 
 #[test]
+fn a_removed_node_serves_the_undo_until_the_other_trashes_cover_the_period() {
+    let day = std::time::Duration::from_hours(24);
+    let start = mews_base::time::Timestamp(1_700_000_000_000);
+    let mut status = build_three_copies("abcd");
+    complete_change(&mut status, &remove_node(3));
+    status.nodes.iter_mut().for_each(|it| it.notices.holds.trash_since = Some(start.after(day)));
+    assert!(crate::undo::date_former_holders(&status, 4 * day).is_empty());
+    status.nodes[3].notices.holds.trash_since = Some(start);
+    let until = mews_base::date::to_iso8601(start.after(5 * day));
+    let dates = crate::undo::date_former_holders(&status, 4 * day);
+    assert_eq!(dates, [(id(3).to_string(), until)].into());
+}
+
+#[test]
 fn the_only_copy_is_spread_only_on_request() {
     let mut status = build_cluster("a", Parameters { replication: 1, ..Parameters::default() });
     for number in [1, 2] {

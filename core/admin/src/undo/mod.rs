@@ -42,7 +42,7 @@ use self::{
 };
 pub(super) use self::{
     gaps::find_horizon,
-    reach::describe_reach,
+    reach::{date_former_holders, describe_reach},
     rescue::{RESCUE_TIME, find_offers},
     snapshots::{list_own_snapshots, request_own_snapshot},
 };

@@ -1,5 +1,7 @@
 //! How far back the daily snapshots and the trash can undo a deletion.
 
+use std::{collections::BTreeMap, time::Duration};
+
 use mews_admin_api::api;
 use mews_base::{date, id::NodeId, time::Timestamp};
 use mews_cluster::{
@@ -34,7 +36,26 @@ pub(crate) fn describe_reach(status: &Status) -> api::UndoResp {
         has_dropped_early: !dropping.is_empty(),
         pause: describe_pause(status),
         recovering_nodes: list_awaited_nodes(status),
+        // These dates need the settings too.
+        former_holders: BTreeMap::new(),
     }
+}
+
+/// The value of [`api::UndoResp::former_holders`], for a trash with this lifetime.
+pub(crate) fn date_former_holders(status: &Status, lifetime: Duration) -> BTreeMap<String, String> {
+    // The trash of a new holder begins a moment after the hand-over.
+    let reach = find_reach(status, |holds| holds.trash_since).unwrap_or(status.now.wall);
+    let mut dates = BTreeMap::new();
+    let former_holders = status.former_holders();
+    for node in status.nodes.iter().filter(|node| node.up && former_holders.contains(&node.id)) {
+        let holds = &node.notices.holds;
+        if holds.trash_since.or(holds.since).is_some_and(|own| own < reach) {
+            let pause_end = holds.pause.as_ref().and_then(|pause| pause.until);
+            let until = reach.after(lifetime).max(pause_end.unwrap_or_default());
+            dates.insert(node.id.to_string(), date::to_iso8601(until));
+        }
+    }
+    dates
 }
 
 /// The reason why neither a snapshot nor a trash has the deleted objects of a bucket.
