@@ -108,16 +108,20 @@ impl Reader<'_> {
         Ok(self.get_merged(vec![row_key.to_vec()]).await?.pop().flatten())
     }
 
-    /// Whether this version of the object was deleted by its ID. A version with an ID also counts
-    /// if its version row is missing, because the tombstone may have been collected.
+    /// Whether this version of the object was deleted by its ID. It also counts if its version row
+    /// is missing, because the tombstone may have been collected. But the null version gets such a
+    /// row only once a version with an ID is current.
     pub(super) async fn is_purged(
         self,
         target: &Target,
         row: &ObjectRow,
+        is_current_null: bool,
     ) -> Result<bool, PeerError> {
         let Some((key, own)) = row.to_version_row(&target.row_key, true) else { return Ok(true) };
         let has_id = row.slot == Some(VersionSlot::Id);
-        let Some(stored) = self.read_object(&key).await? else { return Ok(has_id) };
+        let Some(stored) = self.read_object(&key).await? else {
+            return Ok(has_id || !is_current_null);
+        };
         // All null versions share one row, so its tombstone may be that of an earlier one.
         Ok(stored.content == Content::Deleted
             && (has_id || stored.write_order() > own.write_order()))

@@ -226,8 +226,7 @@ impl Keeper<'_> {
                 }
                 Completeness::Incomplete if self.has_returned(&target, row, &nodes).await? => None,
                 Completeness::Incomplete => {
-                    let promoted = row.is_promoted().then_some(row);
-                    self.find_last_complete(reader, row_key, &target, promoted, may_undelete)
+                    self.find_last_complete(reader, row_key, &target, Some(row), may_undelete)
                         .await?
                 }
             },
@@ -268,18 +267,22 @@ impl Keeper<'_> {
 
     /// The newest complete version that is kept under `row_key`, which may be in an old shard.
     /// Unless `may_undelete`, none that was deleted by its ID, and none from before a deletion of
-    /// the object. `promoted` is the current version, if a deletion by ID has made it current.
+    /// the object. `current` is the incomplete version, unless the object is deleted.
     async fn find_last_complete(
         &self,
         reader: Reader<'_>,
         row_key: &[u8],
         target: &Target,
-        promoted: Option<&ObjectRow>,
+        current: Option<&ObjectRow>,
         may_undelete: bool,
     ) -> Result<Option<Source>, PeerError> {
         let position = parse_position(Table::Object, row_key)?;
         let mut versions = KeptVersions::of_object(self.cx, row_key);
+        let promoted = current.filter(|row| row.is_promoted());
+        let is_current_null = current.is_some_and(|row| row.slot != Some(VersionSlot::Id));
+        let mut has_passed_null = is_current_null;
         let mut has_passed_deletion = false;
+        let mut is_null_row_reused = false;
         while let Some(kept) = versions.next().await?.map(|version| version.object) {
             if !may_undelete {
                 // A version without an ID may never have had a version row. So its deletion has to
@@ -287,10 +290,16 @@ impl Keeper<'_> {
                 let lacks_id = kept.row.slot != Some(VersionSlot::Id);
                 let is_above_promoted = promoted.is_some_and(|row| kept.row.version > row.version);
                 has_passed_deletion |= kept.is_deleted && !is_above_promoted;
-                if lacks_id && has_passed_deletion {
+                // While versioning is suspended, a later null version replaces the delete marker.
+                has_passed_null |= lacks_id && !is_above_promoted;
+                if (lacks_id || has_passed_null) && has_passed_deletion {
                     break;
                 }
-                if (lacks_id && is_above_promoted) || reader.is_purged(target, &kept.row).await? {
+                // A later null version has replaced the row that may have been the tombstone.
+                is_null_row_reused |= has_passed_null && !lacks_id;
+                if (lacks_id && (is_above_promoted || is_null_row_reused))
+                    || reader.is_purged(target, &kept.row, is_current_null).await?
+                {
                     continue;
                 }
             }

@@ -9,6 +9,7 @@ use crate::keep::KeepRequest;
 #[derive(Clone, Copy, Debug)]
 enum Step {
     EnableVersioning,
+    SuspendVersioning,
     /// Uploads a version whose blocks reach the other site.
     Put,
     /// Uploads a version whose blocks stay in the primary zone.
@@ -20,7 +21,7 @@ enum Step {
     Wait,
 }
 
-use Step::{Delete, EnableVersioning, Purge, Put, PutIncomplete, Wait};
+use Step::{Delete, EnableVersioning, Purge, Put, PutIncomplete, SuspendVersioning, Wait};
 
 fn lose_primary_after(steps: &[Step]) -> Cluster {
     let mut cluster = two_sites();
@@ -31,6 +32,11 @@ fn lose_primary_after(steps: &[Step]) -> Cluster {
         cluster.block_line();
         match step {
             EnableVersioning => cluster.enable_versioning(),
+            SuspendVersioning => {
+                let body = "<VersioningConfiguration><Status>Suspended</Status>\
+                            </VersioningConfiguration>";
+                cluster.expect_ok(0, Req::put("/bucket?versioning", body));
+            }
             Put => {
                 cluster.set_down(&[]);
                 request = Some(upload);
@@ -87,10 +93,19 @@ fn delete_marker_hides_earlier_versions_while_it_exists() {
 }
 
 #[test]
+fn null_marker_hides_earlier_versions_after_a_null_version_has_replaced_it() {
+    assert_reverts_to(Some(1), &[EnableVersioning, Put, SuspendVersioning, PutIncomplete]);
+    assert_reverts_to(None, &[EnableVersioning, Put, SuspendVersioning, Delete, PutIncomplete]);
+}
+
+#[test]
 fn purged_null_version_does_not_return() {
     assert_reverts_to(Some(1), &[Put, EnableVersioning, PutIncomplete]);
     assert_reverts_to(None, &[Put, EnableVersioning, PutIncomplete, Purge(1)]);
+    assert_reverts_to(None, &[Put, EnableVersioning, PutIncomplete, Purge(1), Wait]);
     assert_reverts_to(None, &[Put, EnableVersioning, Purge(1), PutIncomplete]);
+    let steps = [Put, EnableVersioning, PutIncomplete, Purge(1), SuspendVersioning, PutIncomplete];
+    assert_reverts_to(None, &steps);
     let steps = [Put, EnableVersioning, Put, Purge(1), Purge(2), PutIncomplete, Wait];
     assert_reverts_to(None, &steps);
 }
