@@ -3,9 +3,13 @@
 use std::time::Duration;
 
 use mews_admin_api::api::{UndoGap, UndoGapKind};
-use mews_base::{date, id::NodeId, time::Timestamp};
+use mews_base::{
+    date,
+    id::{NodeId, Position},
+    time::Timestamp,
+};
 use mews_cluster::{node::control, task::Cx, view::Ring};
-use mews_store::table::access::BucketRow;
+use mews_store::{table::access::BucketRow, trash::EarlierCoverage};
 
 use super::{bucket::UndoSource, coverage::has_quorums, listing::KeyPage};
 
@@ -23,6 +27,9 @@ pub(super) struct TrashSource {
     pub node: NodeId,
     /// `None` while the node keeps nothing.
     pub complete_since: Option<Timestamp>,
+    pub earlier: Vec<EarlierCoverage>,
+    /// When the node last gave up ranges, if it tells.
+    pub released_at: Option<Timestamp>,
     /// Includes the loss of a snapshot, whose rows the trash has skipped.
     pub rows_evicted_until: Option<Timestamp>,
     pub blocks_evicted_until: Option<Timestamp>,
@@ -32,8 +39,13 @@ pub(super) struct TrashSource {
 
 impl TrashSource {
     pub(super) fn covers_bucket(&self, bucket: &BucketRow, since: Timestamp) -> bool {
-        self.complete_since
-            .is_some_and(|start| start <= since.max(bucket.created.after(START_DELAY_MAX)))
+        self.complete_since.is_some_and(|start| begins_in_time(start, bucket, since))
+    }
+
+    fn covers_shard(&self, bucket: &BucketRow, shard: Position, since: Timestamp) -> bool {
+        let mut earlier = self.earlier.iter().filter(|earlier| earlier.includes(shard));
+        self.covers_bucket(bucket, since)
+            || earlier.any(|it| begins_in_time(it.complete_since, bucket, since))
     }
 
     /// Whether the node still has each row of the bucket that was replaced since this time.
@@ -41,6 +53,10 @@ impl TrashSource {
         self.covers_bucket(bucket, since)
             && self.rows_evicted_until < Some(since.max(bucket.created))
     }
+}
+
+fn begins_in_time(start: Timestamp, bucket: &BucketRow, since: Timestamp) -> bool {
+    start <= since.max(bucket.created.after(START_DELAY_MAX))
 }
 
 /// The time up to which the trash has expired. 0 without a trash, or without an agreed time.
@@ -105,9 +121,15 @@ pub(super) fn has_uncovered_gap(
         Some(_) | None => horizon,
     };
     let from = since.max(period_start.after(HORIZON_MARGIN));
-    let complete = trashes.iter().filter(|trash| trash.covers_bucket(&source.row, from));
-    let complete: Vec<NodeId> = complete.map(|trash| trash.node).collect();
-    let is_covered = |shard| view.ring.sources(shard).iter().any(|node| complete.contains(node));
+    let is_covered = |shard| {
+        let (holders, sources) = (view.ring.holders(shard), view.ring.sources(shard));
+        // A former holder knows nothing of a period that began after it had left.
+        let has_held = |trash: &&TrashSource| {
+            holders.contains(&trash.node)
+                || (sources.contains(&trash.node) && trash.released_at.is_none_or(|at| from <= at))
+        };
+        trashes.iter().filter(has_held).any(|trash| trash.covers_shard(&source.row, shard, from))
+    };
     !source.list_positions().into_iter().all(is_covered)
 }
 

@@ -7,7 +7,7 @@ mod gaps;
 mod survey;
 mod sweep;
 
-use std::{ops::ControlFlow, time::Duration};
+use std::{collections::BTreeSet, ops::ControlFlow, time::Duration};
 
 use mews_base::{
     id::Position,
@@ -27,7 +27,7 @@ use mews_domain::{
 use mews_store::{
     Table,
     table::{key, names::MetaKey},
-    trash::{self, TrashState, TrashSwitch},
+    trash::{self, EarlierCoverage, TrashState, TrashSwitch},
 };
 
 use self::{
@@ -183,6 +183,9 @@ async fn maintain_rows(
         is_sweep_due(cx, (weight, switch.budget), state.oldest, times, lifetime).await?;
     if needs_sweep {
         state.complete_since = state.complete_since.map(|since| since.max(times.horizon));
+        for earlier in &mut state.earlier {
+            earlier.complete_since = earlier.complete_since.max(times.horizon);
+        }
     }
     if stored.as_ref() != Some(&state) {
         STATE_ROW.save(cx, &state).await?;
@@ -236,11 +239,11 @@ async fn create_switch(
 /// Restarts the complete period if the hooks may have missed changes.
 fn advance_state(before: TrashState, view: &View, times: Times) -> TrashState {
     let released = list_released_ranges(view);
-    let is_still_released = |(first, last): &(Position, Position)| {
-        released.iter().any(|(from, to)| from <= first && last <= to)
-    };
-    let is_unbroken = (before.boot..=before.boot + 1).contains(&view.boot)
-        && before.released.iter().all(is_still_released);
+    let has_seen_each_start = (before.boot..=before.boot + 1).contains(&view.boot);
+    let has_gained_ranges = !are_within(&before.released, &released);
+    let released_at =
+        if are_within(&released, &before.released) { before.released_at } else { Some(times.now) };
+    let is_unbroken = has_seen_each_start && !has_gained_ranges;
     // A node also counts as recovering after each start, until a peer has confirmed its database.
     let has_lost_rows = view.recovering && view.complete_version < view.ring.oldest();
     let complete_since = match before.complete_since {
@@ -250,7 +253,31 @@ fn advance_state(before: TrashState, view: &View, times: Times) -> TrashState {
         Some(_) | None if view.recovering || view.ring.oldest() < view.ring.version() => None,
         Some(_) | None => Some(times.now),
     };
-    TrashState { complete_since, boot: view.boot, released, oldest: before.oldest }
+    let oldest = before.oldest;
+    let mut earlier =
+        if has_gained_ranges { exclude_gained_ranges(before, times) } else { before.earlier };
+    earlier.retain(|it| {
+        has_seen_each_start && !has_lost_rows && !times.is_misdated(it.complete_since)
+    });
+    TrashState { complete_since, boot: view.boot, released, oldest, earlier, released_at }
+}
+
+fn are_within(inner: &[(Position, Position)], outer: &[(Position, Position)]) -> bool {
+    inner.iter().all(|(first, last)| outer.iter().any(|(from, to)| from <= first && last <= to))
+}
+
+/// The periods that remain when the node gains ranges.
+fn exclude_gained_ranges(before: TrashState, times: Times) -> Vec<EarlierCoverage> {
+    let mut periods = before.earlier;
+    let begin = |complete_since| EarlierCoverage { complete_since, excluded: BTreeSet::new() };
+    periods.extend(before.complete_since.map(begin));
+    // No undo reaches beyond the horizon, so one period that began before it is enough.
+    let first_needed = periods.iter().rposition(|it| it.complete_since <= times.horizon);
+    periods.drain(..first_needed.unwrap_or(0));
+    for period in &mut periods {
+        period.excluded.extend(&before.released);
+    }
+    periods
 }
 
 async fn is_sweep_due(

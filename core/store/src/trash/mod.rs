@@ -10,6 +10,8 @@ mod query;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use mews_base::{id::Position, time::Timestamp};
 pub(crate) use query::answer_query;
 pub use query::{Coverage, NEWEST_ENTRIES, Place, Successor, TrashEntry, TrashPage, TrashQuery};
@@ -81,6 +83,29 @@ pub struct TrashState {
     /// No entry or gap record is older.
     #[serde(rename = "o")]
     pub oldest: Timestamp,
+    /// One for each gain of ranges, oldest first.
+    #[serde(rename = "e", default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<EarlierCoverage>,
+    /// When the node last gave up ranges. Its trash has none of their later changes.
+    #[serde(rename = "a", default, skip_serializing_if = "Option::is_none")]
+    pub released_at: Option<Timestamp>,
+}
+
+/// The period for which the trash is still complete in the ranges that its node already had before
+/// it gained others. The removal of one node gives new ranges to all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlierCoverage {
+    #[serde(rename = "c")]
+    pub complete_since: Timestamp,
+    /// The ranges that the node has lacked at some time since then.
+    #[serde(rename = "r")]
+    pub excluded: BTreeSet<(Position, Position)>,
+}
+
+impl EarlierCoverage {
+    pub fn includes(&self, position: Position) -> bool {
+        !self.excluded.iter().any(|(first, last)| (first..=last).contains(&&position))
+    }
 }
 
 crate::impl_decode!(TrashSwitch, TrashState);

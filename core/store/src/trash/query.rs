@@ -9,7 +9,7 @@ use mews_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    STATE_KEY, TrashState,
+    EarlierCoverage, STATE_KEY, TrashState,
     entry::{self, ObjectBody},
     read_switch, read_usable,
 };
@@ -90,6 +90,11 @@ pub struct TrashPage {
     pub coverage: Coverage,
     /// The last live row of the bucket, if the bucket is deleted.
     pub bucket: Option<Stored>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<EarlierCoverage>,
+    /// See [`TrashState::released_at`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub released_at: Option<Timestamp>,
 }
 
 /// The period for which one node's trash has all rows of a bucket that its snapshots lack.
@@ -162,9 +167,19 @@ pub(crate) fn answer_query(query: &TrashQuery, rows: &dyn Snapshot) -> Result<An
             let from = after.iter().map(skip_key).fold(first, Vec::max);
             let until = through.iter().map(skip_key).chain(end).min();
             let (entries, truncated) = list_entries(rows, &from, until.as_deref(), *since, *limit)?;
-            let coverage = read_coverage(rows, *bucket, *since)?;
+            let state: Option<TrashState> = read_switch(rows)?.and(read_usable(rows, STATE_KEY)?);
+            let TrashState { complete_since, earlier, released_at, .. } = state.unwrap_or_default();
+            let evicted_until = read_evicted_until(rows, *bucket, *since)?;
+            let coverage = Coverage { complete_since, evicted_until };
             let bucket = get_row(rows, Table::Bucket, &bucket.0)?;
-            Ok(Answer::Trash(TrashPage { entries, truncated, coverage, bucket }))
+            Ok(Answer::Trash(TrashPage {
+                entries,
+                truncated,
+                coverage,
+                bucket,
+                earlier,
+                released_at,
+            }))
         }
         TrashQuery::Payload { bucket, key, version } => {
             Ok(Answer::Values(vec![find_payload(rows, *bucket, key, *version)?]))
@@ -179,18 +194,15 @@ pub(crate) fn answer_query(query: &TrashQuery, rows: &dyn Snapshot) -> Result<An
     }
 }
 
-fn read_coverage(
+fn read_evicted_until(
     rows: &dyn Snapshot,
     bucket: BucketId,
     since: Timestamp,
-) -> Result<Coverage, StoreError> {
-    let state: Option<TrashState> = read_usable(rows, STATE_KEY)?;
-    let complete_since = read_switch(rows)?.and(state).and_then(|state| state.complete_since);
+) -> Result<Option<Timestamp>, StoreError> {
     // A damaged record may have any date, so its gap must concern this undo.
     let unknown = since.after(Duration::from_millis(1));
     let gap = rows.get(Table::Meta, &entry::gap_key(bucket))?;
-    let evicted_until = gap.map(|gap| entry::split_date(&gap).map_or(unknown, |(date, _)| date));
-    Ok(Coverage { complete_since, evicted_until })
+    Ok(gap.map(|gap| entry::split_date(&gap).map_or(unknown, |(date, _)| date)))
 }
 
 fn strip_date(value: Stored<&[u8]>) -> Stored {

@@ -164,7 +164,9 @@ fn bypass_records_a_gap_and_keeps_the_earlier_entries() {
     apply_ops(&mut store, [put_op("a", 1), put_op("a", 2)]);
     let bypassing = Batch { bypasses_trash: true, ..Batch::new(NOW, vec![put_op("a", 3)]) };
     // The journal replays the encoded batch.
-    let replayed: Batch = ciborium::from_reader(&table::encode(&bypassing)[..]).unwrap();
+    let mut encoded = Vec::new();
+    ciborium::into_writer(&bypassing, &mut encoded).unwrap();
+    let replayed: Batch = ciborium::from_reader(&encoded[..]).unwrap();
     let delays = DeletionDelays { block: Duration::ZERO, tombstone: Duration::ZERO };
     apply_batch(&replayed, &mut store, &delays).unwrap().assert_applied();
     assert_eq!(list_page(&store, "", None, 0).coverage.evicted_until, Some(NOW));
