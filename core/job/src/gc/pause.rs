@@ -39,6 +39,9 @@ const PAUSE_ROW: MetaRow<PauseRow> = MetaRow::new(MetaKey::ExpiryPause);
 /// be dated after the loss. The boundary leaves them this time.
 const BEFORE_BOUNDARY: Duration = Duration::from_hours(24);
 
+/// A node that was off learns of the drops of that day only from its first comparisons with peers.
+const CATCH_UP_TIME: Duration = Duration::from_hours(1);
+
 /// The moving end of a pause is rounded to this, because each change causes gossip.
 const END_STEP_MILLIS: u64 = 3_600_000;
 
@@ -150,6 +153,8 @@ struct Facts {
     epoch: u64,
     /// The due time of the first entry in the queue.
     first_due: Option<Timestamp>,
+    /// This node has not yet run for [`CATCH_UP_TIME`] since its start or its recovery.
+    is_catching_up: bool,
 }
 
 impl DoubtPeriod {
@@ -245,7 +250,7 @@ impl PauseRow {
         self.paused_at = Some(paused_at);
         // A node that was off has yet to carry out the deletions of the first day.
         let reached = facts.first_due.map_or(now, |due| due.min(now));
-        if reached >= paused_at.after(BEFORE_BOUNDARY) {
+        if reached >= paused_at.after(BEFORE_BOUNDARY) && !facts.is_catching_up {
             self.boundary.get_or_insert(Boundary { epoch: facts.epoch, time: now });
         }
     }
@@ -311,12 +316,13 @@ impl PauseRow {
     }
 
     /// A peer follows only a pause with an end, so the end moves along while the doubt lasts.
-    fn summarize_pause(&self, facts: &Facts) -> Option<PauseSummary> {
+    fn summarize_pause(&self, facts: &Facts, corrected_time: Timestamp) -> Option<PauseSummary> {
         let doubt = self.find_pause()?;
         let problem = facts.problems.first().or(doubt.problems.first()).cloned();
-        let soon = facts.now.map(|now| Timestamp(now.0.next_multiple_of(END_STEP_MILLIS)));
-        let until = doubt.clear_since.or(soon).map(|clear| clear.after(AFTER_DOUBT));
-        Some(PauseSummary { until, problem })
+        let now = facts.now.unwrap_or(corrected_time);
+        let soon = Timestamp(now.0.next_multiple_of(END_STEP_MILLIS));
+        let until = doubt.clear_since.unwrap_or(soon).after(AFTER_DOUBT);
+        Some(PauseSummary { until: Some(until), problem })
     }
 }
 
@@ -327,6 +333,8 @@ struct PauseMemory {
     /// When a peer was last seen recovering.
     peer_recovery_at: Option<Instant>,
     is_paused: bool,
+    /// The first agreed time since this node's start or recovery.
+    running_since: Option<Timestamp>,
 }
 
 /// The findings of the present run of the job `watch`, which the status does not have yet.
@@ -362,14 +370,19 @@ pub(crate) async fn review_pause(
     let is_recovering = cx.view().recovering
         || memory.peer_recovery_at.is_some_and(|at| mono.since(at) < AFTER_RECOVERY);
     let mut facts = collect_facts(&status, own, agreed.map(AgreedTime::date), is_recovering);
+    let corrected_time = cx.view().corrected_time(cx.now()).date();
     if has_unchecked_recovery(&status) {
         // A recovery may wait for the very nodes without which no time is agreed.
-        facts.recovery_seen_at = Some(cx.view().corrected_time(cx.now()).date());
+        facts.recovery_seen_at = Some(corrected_time);
     }
+    let earliest = memory.running_since.into_iter().chain(facts.now).min();
+    memory.running_since = earliest.filter(|_| !cx.view().recovering);
+    facts.is_catching_up =
+        memory.running_since.is_none_or(|since| facts.now < Some(since.after(CATCH_UP_TIME)));
     facts.epoch = read_epoch(cx).await?;
     facts.first_due = read_first_due(cx).await?;
     let (row, may_expire) = advance_stored_row(cx, &facts).await?;
-    let pause = row.summarize_pause(&facts);
+    let pause = row.summarize_pause(&facts, corrected_time);
     match (memory.is_paused, pause.is_some()) {
         (false, true) => log::info!("keeping deleted data, because data is in doubt"),
         (true, false) => log::info!("no longer keeping deleted data for a doubt"),

@@ -136,7 +136,7 @@ pub(super) async fn remove_daily_surplus(cx: &Cx) -> Result<(), PeerError> {
     // During a pause, the job `queue` has ended the holds after the boundary by then.
     let refusing_for = cx.ask(control::MeasureShortage).await.refusing_for;
     if refusing_for.is_some_and(|time| time >= refusal_max)
-        && !entries::has_waiting_blocks(cx).await?
+        && !entries::has_waiting_blocks(cx, None).await?
         && let Some(oldest) = find_oldest_removable(cx, None).await?
     {
         remove_for_room(cx, oldest).await?;

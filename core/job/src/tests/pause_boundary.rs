@@ -90,6 +90,18 @@ fn tight_disk_takes_only_later_blocks_and_snapshots() {
 }
 
 #[test]
+fn tight_disk_with_only_spared_blocks_promises_no_undo() {
+    let mut host = host_with_later_deletions();
+    assert!(run_jobs(&mut host).trash_since.is_some());
+    for _ in 0..10 {
+        measure_tight_disk(&mut host, false);
+    }
+    assert_eq!(list_block_numbers(&host), SPARED);
+    let summary = run_jobs(&mut host);
+    assert_eq!((summary.since, summary.trash_since), (None, None));
+}
+
+#[test]
 fn budget_of_the_trash_evicts_only_later_blocks() {
     let mut host = host_with_later_deletions();
     host.faults.shortage.available = Some(0);
@@ -103,7 +115,11 @@ fn refused_writes_take_spared_blocks_last_and_one_step_for_each_measurement() {
     let mut host = host_with_later_deletions();
     let spared = host.snapshots[..3].to_vec();
     assert_eq!(measure_tight_disk(&mut host, true), SPARED);
-    assert_eq!(host.snapshots.len(), 4, "only the newest later snapshot stays");
+    assert!(host.snapshots.len() > 4, "the freed blocks may have ended the refusal");
+    // Only the newest later snapshot stays.
+    while host.snapshots.len() > 4 {
+        assert_eq!(measure_tight_disk(&mut host, true), SPARED);
+    }
     for left in [&[2, 99][..], &[99], &[]] {
         assert_eq!(measure_tight_disk(&mut host, true), left);
         assert_eq!(host.snapshots[..3], spared);

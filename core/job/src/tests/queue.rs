@@ -135,7 +135,7 @@ fn queue_item_with_damaged_row_is_postponed_without_blocking_others() {
     assert_eq!(host.count(Table::BlockRef), 1, "the second is dropped");
     let performed = host.trace.len();
     assert_eq!(host.run(Job::Queue), JobOutcome::Done);
-    assert_eq!(host.trace.len(), performed + 10, "nothing is due now: a look, no spinning");
+    assert_eq!(host.trace.len(), performed + 11, "nothing is due now: a look, no spinning");
     mews_store::Writer::put(&mut host.store, Table::BlockList, &damaged_row, &sound).unwrap();
     host.run_jobs_for_days();
     assert_eq!((host.count(Table::BlockRef), host.count(Table::Queue)), (0, 0));

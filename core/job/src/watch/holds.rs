@@ -172,7 +172,7 @@ pub(crate) async fn review_holds(
     }
     if cx.ask(control::MeasureShortage).await.bytes > 0 {
         summary.is_yielding = true;
-        if !has_waiting_blocks(cx).await? {
+        if !has_waiting_blocks(cx, boundary).await? {
             // The disk is tight without any held block, so the blocks of the next deletion would
             // yield at once.
             summary.since = None;

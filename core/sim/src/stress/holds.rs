@@ -6,7 +6,7 @@ use mews_core::{
     admin_api::call::Call,
     id::Hash,
     job::variables::Variable,
-    problem::DataState,
+    problem::{DataState, code},
     store::{Snapshot, StoreError, Table, kept},
     table::{block::BlockCountRow, decode},
 };
@@ -164,7 +164,10 @@ impl Stress {
     fn is_doubt_reported(&self) -> bool {
         let statuses = self.cluster.hosts.iter().filter_map(|it| it.status(&self.cluster.world));
         let mut problems = statuses.flat_map(|status| status.list_problems());
-        problems.any(|problem| problem.kind().is_some_and(|kind| kind.data != DataState::Sound))
+        problems.any(|problem| {
+            problem.kind().is_some_and(|kind| kind.data != DataState::Sound)
+                && !problem.is(code::CLOCK_JUMP)
+        })
     }
 
     /// Ends the pause on each running host, by taking a second off its undo period.

@@ -212,13 +212,17 @@ impl ShortageWatch {
         }
         let freed = self.freed.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
         self.purge.resize(deleted_bytes);
+        // A snapshot's size is unknown, and reported as 0. A trickle of deletions does not count,
+        // because it would put off each further step for as long as it lasts.
+        let is_outdated = self.freed.iter().any(|(_, bytes)| *bytes == 0)
+            || freed > self.measured.step.min(PURGE_BYTES_MIN) / 2;
         Shortage {
             bytes: bytes.saturating_sub(freed).max(self.purge.missing_bytes),
             refusing_for: self.refusing_since.map(|since| now.since(since)),
             is_undo_running: self.undo_seen_at.is_some_and(|at| now.since(at) < UNDO_LIFETIME),
             available: self.measured.available.map(|available| available.saturating_add(freed)),
             step: self.measured.step,
-            is_outdated: !self.freed.is_empty(),
+            is_outdated,
         }
     }
 }
@@ -314,6 +318,10 @@ mod tests {
         assert_eq!([29, 30, 50].map(|second| watch.measure(at(second), 0).bytes), [30, 90, 100]);
         watch.record_freed(at(60), 0);
         assert_eq!([89, 90].map(|second| watch.measure(at(second), 0).is_outdated), [true, false]);
+        watch.record_freed(at(100), 1);
+        assert!(!watch.measure(at(100), 0).is_outdated, "a trickle must not prolong a refusal");
+        watch.record_freed(at(100), 20);
+        assert!(watch.measure(at(100), 0).is_outdated);
     }
 
     #[test]

@@ -85,9 +85,19 @@ pub(super) fn is_due_at(row_key: &[u8], due: Timestamp) -> bool {
     row_key.starts_with(&key::queue_from(due))
 }
 
-/// Whether any block is trashed or parked.
-pub(crate) async fn has_waiting_blocks(cx: &Cx) -> Result<bool, PeerError> {
-    Pager::local(cx, Table::Queue, (key::queue_from(key::TRASHED_FROM), None)).has_rows().await
+/// Whether any block is trashed or parked. Those that the `boundary` spares do not count.
+pub(crate) async fn has_waiting_blocks(
+    cx: &Cx,
+    boundary: Option<Boundary>,
+) -> Result<bool, PeerError> {
+    for range in [WaitingRange::Trashed, WaitingRange::Parked] {
+        let (front, end) = range.to_rows();
+        let from = boundary.map_or(front, |boundary| range.to_key(boundary));
+        if Pager::local(cx, Table::Queue, (from, end)).has_rows().await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The due time of the first entry in the queue.

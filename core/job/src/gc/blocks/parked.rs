@@ -164,17 +164,17 @@ pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
 }
 
 /// Call when no block after the `boundary` is left. If writes are refused, gives up the later
-/// snapshots, and then one step of the spared data for each new measurement of the disks.
+/// snapshots, and then one step of the spared data, each after a new measurement of the disks.
 async fn end_refusal(cx: &Cx, boundary: Option<Boundary>) -> Result<JobOutcome, PeerError> {
     let mut outcome = JobOutcome::Done;
-    if cx.ask(control::MeasureShortage).await.refusing_for.is_none() {
+    let measured = cx.ask(control::MeasureShortage).await;
+    if measured.refusing_for.is_none() || measured.is_outdated {
         return Ok(outcome);
     }
     while end_hold_for_room(cx, boundary, true).await? {
         cx.ask(control::ReportFreed(0)).await;
     }
-    let measured = cx.ask(control::MeasureShortage).await;
-    if measured.is_outdated {
+    if cx.ask(control::MeasureShortage).await.is_outdated {
         return Ok(outcome);
     }
     let shortage = measured.bytes.min(measured.step);

@@ -61,6 +61,7 @@ fn boundary_is_stored_once_a_day_after_the_pause_has_begun() {
         (vec![undated, doubt(7)], ALL_SPARED),
         (vec![doubt(0), doubt(1), doubt(9)], Some(1)),
         (vec![doubt(0), behind(7), doubt(8)], Some(8)),
+        (vec![doubt(0), Facts { is_catching_up: true, ..doubt(7) }, doubt(8)], Some(8)),
         (vec![doubt(365), doubt(1), doubt(2)], Some(2)),
         (vec![following(0), following(1), following(9)], Some(1)),
         (vec![following(0), following(1), clear(2)], None),
@@ -91,9 +92,11 @@ fn gossiped_end_stays_within_two_days_and_changes_once_an_hour() {
     for number in [0, 13, 100] {
         let later = Facts { now: Some(day(number).after(Duration::from_mins(1))), ..doubt(0) };
         row.advance(&doubt(number));
-        let summary = row.summarize_pause(&doubt(number)).unwrap();
+        let summary = row.summarize_pause(&doubt(number), day(number)).unwrap();
         assert!((day(number + 1)..day(number + 2)).contains(&summary.until.unwrap()));
-        assert_eq!(row.summarize_pause(&later), Some(summary));
+        assert_eq!(row.summarize_pause(&later, day(number)).as_ref(), Some(&summary));
+        let undated = Facts { now: None, ..doubt(number) };
+        assert_eq!(row.summarize_pause(&undated, day(number)), Some(summary));
     }
 }
 
@@ -143,7 +146,11 @@ fn pause_of_a_peer_stops_expiry_but_adds_no_time() {
     check_reviews(&[(beside_pause(clear(0)), false), (clear(0), true)]);
     let mut row = PauseRow::default();
     row.advance(&beside_pause(clear(0)));
-    assert_eq!(row.summarize_pause(&clear(0)), None, "two nodes would follow each other for ever");
+    assert_eq!(
+        row.summarize_pause(&clear(0), day(0)),
+        None,
+        "two nodes would follow each other for ever"
+    );
 }
 
 fn handing_over(number: u32) -> Facts {
