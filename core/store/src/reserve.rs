@@ -163,10 +163,11 @@ fn frees_blocks(job: &QueueItem) -> bool {
     match job {
         QueueItem::DropData { .. }
         | QueueItem::DropUpload { .. }
-        | QueueItem::DropPart { .. }
         | QueueItem::TidyUpload { .. }
         | QueueItem::Reap { .. } => true,
-        QueueItem::Collect { .. }
+        // It waits for the end of its upload, which is a tombstone itself.
+        QueueItem::DropPart { .. }
+        | QueueItem::Collect { .. }
         | QueueItem::Promote { .. }
         | QueueItem::Fetch { .. }
         | QueueItem::Follow { .. } => false,

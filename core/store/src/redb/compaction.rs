@@ -114,7 +114,7 @@ impl Db {
         if available < needed || (overwrite == Overwrite::MayCopy && !probe(needed)) {
             log::warn!(
                 "most of the metadata database is free, but its disk has no room to shrink it. To \
-                 do so, free at least {} there, and restart the node",
+                 do so, make room for {} beyond the node's reserve and spare space, and restart it",
                 BinarySize(needed)
             );
             return Ok(());

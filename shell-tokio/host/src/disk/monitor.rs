@@ -135,9 +135,14 @@ impl DiskMonitor {
         self.measure_metadata(clock.now().wall);
         repeat("space", CHECK_INTERVAL, move || {
             monitor.measure_metadata(clock.now().wall);
-            monitor.check_cleanup();
             monitor.measure_free_pages(&mut next_page_scan);
             snapshots.close_idle();
+        })?;
+        let monitor = Arc::clone(&self);
+        // Until the next check, deletions may use up the room that their cleanup needs.
+        repeat_after("cleanup", move || {
+            monitor.check_cleanup();
+            choose_pause(monitor.ballast.refusals.is_refusing())
         })?;
         // Before the node serves: the ballast shows whether a refusal has outlasted the restart,
         // and the attempt may fill the disk for a moment.
