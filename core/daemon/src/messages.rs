@@ -13,7 +13,10 @@ use mews_cluster::{
 use mews_http::reject::Reject;
 use mews_store::redb::Format;
 
-use crate::{folder, identity::KeyPair, plan, quickstart::QuickstartOutcome, setup::Setup};
+use crate::{
+    folder, identity::KeyPair, plan, quickstart::QuickstartOutcome, restore::RestoreKind,
+    setup::Setup,
+};
 
 /// The bound addresses of a daemon.
 #[derive(Clone, Debug)]
@@ -446,18 +449,24 @@ pub fn no_upgrade_snapshot(reason: &str) -> String {
 }
 
 /// The output of a restore, with the next steps.
-pub fn restored_message(from: &str, aside: Option<&str>, is_foreign: bool) -> String {
+pub fn restored_message(from: &str, aside: Option<&str>, kind: RestoreKind) -> String {
     let kept = aside.map(|aside| {
         format!(
             "The previous database was moved to {aside}. To undo this restore, restore that file.\n"
         )
     });
-    let next = if is_foreign {
-        "Start the daemon once with --adopt-data. If this node has yet to join a cluster that you \
-         have created anew, run `mewsd join TOKEN --adopt-data` instead."
-    } else {
-        "Start the daemon now. A node of a cluster fetches later changes from the other nodes. On \
-         a single node, they are lost."
+    let next = match kind {
+        RestoreKind::OwnCluster => {
+            "Start the daemon now. A node of a cluster fetches later changes from the other nodes. \
+             On a single node, they are lost."
+        }
+        RestoreKind::OtherCluster => "Start the daemon once with --adopt-data.",
+        RestoreKind::NoCluster => {
+            "To return this node to a cluster that is running, get a token there, and run `mewsd \
+             join TOKEN --adopt-data`.\nStart the daemon once with --adopt-data only for a drill, \
+             on a single node, on the first node after all have lost their metadata, or in a \
+             cluster without invitations."
+        }
     };
     format!("Restored the metadata database from {from}.\n{}{next}\n", kept.unwrap_or_default())
 }

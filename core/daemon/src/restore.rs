@@ -20,6 +20,27 @@ use mews_store::{
 )]
 pub struct ForeignSnapshot;
 
+/// How a restored snapshot relates to the cluster of its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreKind {
+    OwnCluster,
+    /// The node is a member of a cluster that the snapshot is not from.
+    OtherCluster,
+    /// The node has lost its layout, or has never had one.
+    NoCluster,
+}
+
+impl RestoreKind {
+    /// `origin` is the snapshot's cluster, and `own` that of the node's layout.
+    pub fn find(origin: ClusterId, own: Option<ClusterId>) -> Self {
+        match own {
+            Some(own) if own == origin => Self::OwnCluster,
+            Some(_) => Self::OtherCluster,
+            None => Self::NoCluster,
+        }
+    }
+}
+
 /// The cluster of a snapshot, if the snapshot names one.
 pub fn read_origin(rows: &dyn Snapshot) -> Result<Option<ClusterId>, StoreError> {
     let origin = rows.get(Table::Meta, ORIGIN_KEY)?;
@@ -36,10 +57,10 @@ pub fn plan_restore(
     own: Option<ClusterId>,
     is_forced: bool,
 ) -> Result<Option<RestoredRow>, ForeignSnapshot> {
-    match own {
-        Some(own) if own == origin => Ok(None),
-        Some(_) if !is_forced => Err(ForeignSnapshot),
-        Some(_) | None => {
+    match RestoreKind::find(origin, own) {
+        RestoreKind::OwnCluster => Ok(None),
+        RestoreKind::OtherCluster if !is_forced => Err(ForeignSnapshot),
+        RestoreKind::OtherCluster | RestoreKind::NoCluster => {
             let at = taken_at.unwrap_or(Timestamp(0));
             Ok(Some(RestoredRow { cluster: origin, at, is_accepted: false }))
         }

@@ -196,8 +196,8 @@ pub struct QuickstartResources {
     pub minio_key: Option<Result<KeyPair, String>>,
     /// See [`QuickstartOptions::is_restart`](quickstart::QuickstartOptions::is_restart).
     pub is_restart: bool,
-    /// `MEWS_CREATE_STORE=true`, as in the image: this command also runs on an empty volume, without
-    /// an operator who has asked for a new store.
+    /// `MEWS_CREATE_STORE=true`, as in the image: this command also runs on an empty volume,
+    /// without an operator who has asked for a new store.
     pub creates_store_unasked: bool,
 }
 

@@ -74,20 +74,25 @@ pub(super) fn name_snapshots(status: &Status, problem: &Problem, mut remedy: Rem
     if known.is_empty() {
         return remedy;
     }
-    let mut advice = format!(
+    let precaution = match (status.lineage.copies(), status.list_storage_nodes().len()) {
+        (1, 0 | 1) => {
+            " With one copy, a restore discards the node's present metadata, including all writes \
+             since the loss."
+        }
+        (1, _) => {
+            " First run `mews settings copies 2`, and wait for the copies: with one copy, a restore \
+             discards the node's writes since the loss."
+        }
+        _ => "",
+    };
+    let advice = format!(
         "These nodes have an unrestored snapshot of the earlier cluster, which may contain missing \
-         objects: {}. Keep clients away. Then, for one node at a time: wait until `mews node list` \
-         shows all nodes as up and none as recovering, and any layout change has ended; stop the \
-         daemon; run `mewsd restore --force --from SNAPSHOT`; and start it once with \
-         `--adopt-data`.",
+         objects: {}.{precaution} Keep clients away. Then, for one node at a time: wait until \
+         `mews node list` shows all nodes as up and none as recovering, and any layout change has \
+         ended; stop the daemon; run `mewsd restore --force --from SNAPSHOT`; and start it once \
+         with `--adopt-data`.",
         known.join(", ")
     );
-    if status.lineage.copies() == 1 && status.list_storage_nodes().len() > 1 {
-        advice += " Before that, run `mews settings copies 2`, and wait for the copies.";
-    } else if status.lineage.copies() == 1 {
-        advice += " With one copy, this discards the node's present metadata, including all writes \
-                   since the loss.";
-    }
     remedy.step = format!("{advice} {}", remedy.step);
     remedy.question = remedy.question.map(|question| format!("{advice} {question}"));
     remedy

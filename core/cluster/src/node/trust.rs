@@ -318,8 +318,10 @@ impl Trust {
         if self.restored_from != Some(theirs) {
             return Err("this node has restored a snapshot of another cluster, and stores cannot \
                         be merged. After the loss of all metadata, invite at a node that was \
-                        restored from the same cluster, before you accept that loss. To join \
-                        without the snapshot, move db.redb out of the metadata directory"
+                        restored from the same cluster. If you have already accepted that loss, \
+                        move db.redb out of the metadata directory, and join without it. Free no \
+                        unclaimed data until you have restored the snapshot on the new member, as \
+                        in \"All metadata is lost\" in the manual"
                 .to_owned());
         }
         Ok(())

@@ -15,6 +15,10 @@ use crate::{host::Installation, stress::Stress};
 /// and no write to the new cluster.
 pub(super) fn restore_before_joining(stress: &mut Stress) -> Result<(), String> {
     stress.waits_for_days = true;
+    for host in &stress.cluster.hosts {
+        // A joining node gets its capacity from the size of its disk.
+        host.disk().mem.set_capacity(DISK_SIZE);
+    }
     let mut operator = Operator::new(stress);
     operator.write_objects(16)?;
     operator.wait(MINUTE)?;
@@ -88,7 +92,7 @@ impl Operator<'_> {
         let token = self.invite_host(inviter)?;
         let host = (inviter + 1) % self.list_hosts().len();
         match self.fetch_welcome(host, inviter, &token, origin) {
-            Err(refusal) if refusal.contains("before you accept that loss") => Ok(()),
+            Err(refusal) if refusal.contains("already accepted that loss") => Ok(()),
             Err(error) => Err(error),
             Ok(_) => Err("a snapshot was admitted after the acceptance of the loss".to_owned()),
         }

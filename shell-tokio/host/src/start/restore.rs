@@ -6,7 +6,12 @@ use std::{
 };
 
 use mews_core::{
-    daemon::{plan, restore, setup::Setup, startup::StartupError},
+    daemon::{
+        plan,
+        restore::{self, RestoreKind},
+        setup::Setup,
+        startup::StartupError,
+    },
     id::ClusterId,
     placement::lineage::Lineage,
     table::origin::RestoredRow,
@@ -24,13 +29,13 @@ pub(super) fn check_restore(
     setup: &Setup,
     file: &Path,
     is_forced: bool,
-) -> Result<Option<RestoredRow>, StartupError> {
+) -> Result<(Option<RestoredRow>, RestoreKind), StartupError> {
     let origin = read_origin(file).unwrap_or_else(|error| {
         // A snapshot with one bad page may be the last one. A later step rejects a foreign file.
         log::warn!("cannot tell which cluster {} is from: {error}", file.display());
         None
     });
-    let Some(origin) = origin else { return Ok(None) };
+    let Some(origin) = origin else { return Ok((None, RestoreKind::OwnCluster)) };
     let own = match read_own_cluster(setup) {
         Err(error) if is_forced => {
             log::warn!("{error}");
@@ -38,9 +43,11 @@ pub(super) fn check_restore(
         }
         read => read?,
     };
-    restore::plan_restore(origin, find_time(file), own, is_forced).map_err(|refusal| {
-        StartupError::Snapshot { from: file.display().to_string(), reason: refusal.to_string() }
-    })
+    let row =
+        restore::plan_restore(origin, find_time(file), own, is_forced).map_err(|refusal| {
+            StartupError::Snapshot { from: file.display().to_string(), reason: refusal.to_string() }
+        })?;
+    Ok((row, RestoreKind::find(origin, own)))
 }
 
 fn read_origin(path: &Path) -> Result<Option<ClusterId>, String> {

@@ -285,7 +285,7 @@ impl StoreDir {
         let database = Path::new(&setup.metadata_dir).join(plan::DATABASE);
         let file = Snapshots::new(setup).find_database_file(from)?;
         let store_dir = Self::open(setup)?;
-        let restored = check_restore(setup, &file, is_forced)?;
+        let (restored, kind) = check_restore(setup, &file, is_forced)?;
         let recovered = Starter::new(&store_dir, setup, RESTORE_CACHE_BYTES)
             .and_then(|mut starter| starter.run(Purpose::Restore, now));
         if let Err(error) = recovered {
@@ -297,11 +297,7 @@ impl StoreDir {
         let aside = store_dir.meta.join(plan::database_backup_name(now));
         let kept = restore::replace_database(&copy, &database, &aside)?;
         let kept = kept.then(|| aside.display().to_string());
-        Ok(messages::restored_message(
-            &file.display().to_string(),
-            kept.as_deref(),
-            restored.is_some(),
-        ))
+        Ok(messages::restored_message(&file.display().to_string(), kept.as_deref(), kind))
     }
 
     fn load_or_create_rpc_secret(&self) -> Result<[u8; 32], StartupError> {

@@ -119,7 +119,7 @@ fn guest_of_another_cluster_is_admitted_only_with_a_snapshot_of_the_inviters_ear
     invite_one(&mut net);
     // The token admits one node, so no refusal may have used it up before the last case.
     for (restored_from, cluster, is_restored, refusal) in [
-        (None, earlier, true, Some("before you accept that loss")),
+        (None, earlier, true, Some("already accepted that loss")),
         (Some(earlier), ClusterId([2; 16]), true, Some("restored from the same cluster")),
         (Some(earlier), earlier, false, Some("store of its own")),
         (Some(earlier), earlier, true, None),
