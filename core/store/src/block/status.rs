@@ -121,7 +121,8 @@ pub struct DiskStatus {
     #[serde(skip)]
     pub returns: u64,
     /// Set if it refuses writes although its file system reports room: how many trials have
-    /// [confirmed](super::refusal::RefusalWatch::count_confirmations) that. Only its own node knows.
+    /// [confirmed](super::refusal::RefusalWatch::count_confirmations) that. Only its own node
+    /// knows.
     #[serde(skip)]
     pub confirmed_refusals: Option<u64>,
 }
