@@ -1,3 +1,5 @@
+#![expect(clippy::result_large_err, reason = "the tests match on replies, and need no speed")]
+
 use std::{assert_matches, sync::Arc};
 
 use super::*;

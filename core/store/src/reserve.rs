@@ -152,7 +152,7 @@ fn has_queued_cleanup(rows: &dyn Snapshot, has_blocks: bool) -> Result<bool, Sto
     let mut entries = rows.cursor(Table::Queue, &[], until.as_deref())?;
     while entries.advance()? {
         // An entry that does not decode never runs.
-        if table::decode(Table::Queue, &entries.value()).is_ok_and(|job| frees_blocks(&job)) {
+        if table::decode(Table::Queue, entries.value()).is_ok_and(|job| frees_blocks(&job)) {
             return Ok(true);
         }
     }
