@@ -39,6 +39,7 @@ mod undo_buckets;
 mod undo_lost;
 mod undo_overwrites;
 mod undo_trash;
+mod undo_uncovered;
 mod undo_until;
 mod unfinished_restores;
 mod unrestored;

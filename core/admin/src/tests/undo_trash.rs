@@ -3,15 +3,8 @@
 use std::time::Duration;
 
 use mews_admin_api::api::{ObjectCount, OmissionReason, QuotaRoom, UndoGapKind, UndoPage};
-use mews_base::id::{BucketId, Position};
-use mews_cluster::{
-    job::Job,
-    node::{control::ReadStatus, status::NodeStatus},
-};
-use mews_core::testing::{
-    Req,
-    cluster::{Delivery, build_layout},
-};
+use mews_cluster::{job::Job, node::control::ReadStatus};
+use mews_core::testing::{Req, cluster::Delivery};
 use mews_store::{Table, Writer as _};
 
 use super::{
@@ -29,7 +22,7 @@ impl Store {
         store
     }
 
-    fn run_jobs(&mut self, jobs: &[Job]) {
+    pub(super) fn run_jobs(&mut self, jobs: &[Job]) {
         for job in jobs {
             for node in 0..self.cluster.hosts.len() {
                 self.cluster.run(node, *job);
@@ -44,18 +37,7 @@ impl Store {
         }
     }
 
-    /// An undo asks only the nodes in the status for their trash.
-    fn list_all_nodes_in_status(&mut self) {
-        let ids: Vec<_> = self.cluster.hosts.iter().map(|host| host.view.node).collect();
-        for host in &mut self.cluster.hosts {
-            let mut status = host.run_flow(|cx| async move { cx.ask(ReadStatus).await });
-            let own = status.nodes[0].clone();
-            status.nodes = ids.iter().map(|id| NodeStatus { id: *id, ..own.clone() }).collect();
-            host.status = Some(status);
-        }
-    }
-
-    fn make_plan(&mut self) -> UndoPage {
+    pub(super) fn make_plan(&mut self) -> UndoPage {
         self.run_page(json!({ "dryRun": true }))
     }
 
@@ -482,67 +464,6 @@ fn a_bucket_that_is_created_with_its_store_has_no_gap() {
         let plan = store.run_page(json!({ "bucket": "first", "dryRun": true }));
         assert_eq!(plan.gaps.into_iter().map(|gap| gap.kind).collect::<Vec<_>>(), gaps);
     }
-}
-
-#[test]
-fn a_gap_is_uncovered_only_if_no_present_or_former_holder_has_its_trash() {
-    for holders in [vec![1], vec![0, 1, 2]] {
-        let mut store = Store::new(3);
-        let first = build_layout(2, 3, |_| vec![0]);
-        store.cluster.set_layouts(&[&first], 2);
-        store.run_jobs(&[Job::Trash]);
-        store.mark_time();
-        store.cluster.set_layouts(&[&build_layout(3, 3, |_| holders.clone())], 3);
-        store.run_jobs(&[Job::Trash]);
-        store.list_all_nodes_in_status();
-        let plan = store.make_plan();
-        assert!(!plan.gaps.is_empty() && !plan.has_uncovered_gap, "{holders:?}: {plan:?}");
-
-        // Node 2 is a former holder too, but has left before the period.
-        store.cluster.set_down(&[0]);
-        let request = store.build_request(json!({ "dryRun": true, "summarize": true }));
-        let page = store.cluster.admin(1, "UndoDeletions", &request).ok();
-        assert_eq!(page["hasUncoveredGap"], true, "{holders:?}");
-        assert!(page["summary"]["facts"].to_string().contains("No running node has a complete"));
-    }
-}
-
-#[test]
-fn a_holder_that_gains_partitions_still_covers_those_that_it_had() {
-    for gains_a_shard in [false, true] {
-        let mut store = Store::new(2);
-        let bucket = BucketId::from_hex(&store.id).unwrap();
-        let find_partition = |shard| usize::from(Position::of_shard(bucket, shard).0 >> 8);
-        let is_unused = |partition: &usize| (0..64).all(|it| find_partition(it) != *partition);
-        let gained = if gains_a_shard { find_partition(0) } else { (0..).find(is_unused).unwrap() };
-        // An earlier gain, from before the period, must not matter.
-        let first = build_layout(2, 2, |partition| vec![usize::from(partition != gained)]);
-        let second = build_layout(3, 2, |partition| vec![usize::from(partition == gained)]);
-        for layout in [first, second] {
-            store.cluster.set_layouts(&[&layout], layout.version);
-            store.run_jobs(&[Job::Trash]);
-        }
-        store.mark_time();
-        store.cluster.set_layouts(&[&build_layout(4, 2, |_| vec![0])], 4);
-        store.run_jobs(&[Job::Trash]);
-        store.cluster.set_down(&[1]);
-        assert_eq!(store.make_plan().has_uncovered_gap, gains_a_shard);
-    }
-}
-
-#[test]
-fn a_gap_is_uncovered_only_within_the_undo_period() {
-    let mut store = Store::with_trash(1);
-    store.mark_time();
-    store.pass_hours(1);
-    assert!(!store.make_plan().has_uncovered_gap);
-    // A start in which the job has not run breaks the trash.
-    store.cluster.hosts[0].view_mut().boot += 2;
-    store.pass_hours(95);
-    assert!(store.make_plan().has_uncovered_gap);
-    store.pass_hours(2);
-    let plan = store.make_plan();
-    assert!(!plan.gaps.is_empty() && !plan.has_uncovered_gap, "{plan:?}");
 }
 
 #[test]
