@@ -6,7 +6,7 @@ use mews_cluster::task::Cx;
 use mews_domain::clock;
 use mews_job::{
     facts::offload_progress,
-    sync::{doubtful_rows, visibility::Obstacle},
+    returning::{held_rows, visibility::Obstacle},
     watch,
 };
 
@@ -39,7 +39,7 @@ pub(super) async fn confirm_warning(
         }
         Warning::Deletion => format!(
             "Rows that were held back and are deleted now: {}. {DISCARD_ADVICE}",
-            doubtful_rows::discard_rows(cx).await?
+            held_rows::discard_rows(cx).await?
         ),
     };
     // The next status must not show it any more.
@@ -52,17 +52,17 @@ pub(super) async fn list_held(
     request: Option<HeldListRequest>,
 ) -> Result<api::LocalListHeldObjectsResponse, AdminError> {
     let from = row::parse_after(request.unwrap_or_default().after)?;
-    let page = doubtful_rows::list_held(cx, &from).await?;
+    let page = held_rows::list_held(cx, &from).await?;
     Ok(api::LocalListHeldObjectsResponse {
-        rows: doubtful_rows::count_rows(cx).await?,
+        rows: held_rows::count_rows(cx).await?,
         objects: page.objects.into_iter().map(describe_held).collect(),
         present: page.present,
         next: page.next.map(hex::encode),
     })
 }
 
-fn describe_held(held: doubtful_rows::HeldObject) -> api::HeldObject {
-    let doubtful_rows::HeldObject { name, export_name, obstacle } = held;
+fn describe_held(held: held_rows::HeldObject) -> api::HeldObject {
+    let held_rows::HeldObject { name, export_name, obstacle } = held;
     api::HeldObject {
         bucket: name.bucket,
         key: name.key,

@@ -28,8 +28,8 @@ use mews_job::{
         self, Repair, Unrepaired,
         unclaimed::{self, Freeing},
     },
+    returning::held_rows,
     snapshot,
-    sync::doubtful_rows,
     variables::{self, SetError, Variable},
 };
 
@@ -83,7 +83,7 @@ async fn hand_over_rows(cx: &Cx, request: &RepairRequest) -> Result<api::Nothing
             "this node is still fetching rows; retry when `mews status` shows it as up",
         ));
     }
-    if !doubtful_rows::request_publication(cx).await? {
+    if !held_rows::request_publication(cx).await? {
         return Err(
             AdminError::invalid(refusal::NOTHING_HELD).with_refusal(api::Refusal::NothingHeld)
         );

@@ -6,7 +6,7 @@
 //! the store is. After each page it rests for as long as [`mews_cluster::node::pace`] says, which
 //! depends on whether clients use the node.
 //!
-//! [`mews_cluster::node`] schedules the jobs. The crate has four layers, and a test checks that
+//! [`mews_cluster::node`] schedules the jobs. The crate has five layers, and a test checks that
 //! none imports a higher one:
 //!
 //! | layer | modules |
@@ -14,6 +14,7 @@
 //! | helpers | `rows`, `pacing`, `pass`, `outcome`, `row_origin`, [`version_name`], `file_presence` |
 //! | the facts that a node records about itself | [`facts`] |
 //! | the rules for deleting | [`gc`]; those for block files are in [`gc::blocks`] |
+//! | the rules for the rows of a returning node | [`returning`] |
 //! | the jobs | all others. A job may use another job's code, but never in a cycle |
 
 #![forbid(unsafe_code)]
@@ -38,6 +39,7 @@ mod quotas;
 pub mod rebalance;
 pub mod repair;
 mod reshard;
+pub mod returning;
 mod row_origin;
 mod rows;
 pub mod snapshot;

@@ -9,7 +9,7 @@ use std::{
 use super::{list_sources, read_code};
 
 /// The top-level modules, lowest layer first.
-const LAYERS: [(&str, &[&str]); 4] = [
+const LAYERS: [(&str, &[&str]); 5] = [
     (
         "helpers",
         &[
@@ -25,6 +25,7 @@ const LAYERS: [(&str, &[&str]); 4] = [
     ),
     ("facts", &["facts"]),
     ("rules for deleting", &["gc"]),
+    ("rules for returning rows", &["returning"]),
     (
         "jobs",
         &[

@@ -28,7 +28,7 @@ use crate::facts::released::has_released_rows;
 /// A reason why rows may exist that no read finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Doubt {
-    /// A node [holds rows back](crate::sync::doubtful_rows), which the operator may publish.
+    /// A node [holds rows back](crate::returning::held_rows), which the operator may publish.
     HeldRows,
     /// A connected node that is no possible holder has rows to hand over. Its references and block
     /// lists arrive before its objects.

@@ -12,23 +12,21 @@ use mews_store::{
     tombstone,
 };
 
-use super::{
-    hand_over::{HandOver, has_write_quorum},
-    pending_row::{
-        HolderFacts, PendingRow, RowVerdict, SendDecision, judge_damaged_row,
-        mark_foreign_promotions, mark_unreferenced,
-    },
-};
+use super::hand_over::{HandOver, has_write_quorum};
 use crate::{
     facts::{damage, offload_progress::HandOverProgress, references::request_restoration_op},
     gc::remains::is_listed,
     repair,
+    returning::{
+        held_rows,
+        judge::{self, Judge, Testimony, Verdict},
+        pending_row::{
+            HolderFacts, PendingRow, RowVerdict, SendDecision, judge_damaged_row,
+            mark_foreign_promotions, mark_unreferenced,
+        },
+    },
     row_origin::{RowOrigin, parse_origin},
     rows::commit_local,
-    sync::{
-        doubtful_rows,
-        judge::{self, Judge, Testimony, Verdict},
-    },
 };
 
 impl HandOver<'_> {
@@ -117,7 +115,7 @@ impl HandOver<'_> {
             }
         }
         commit_local(self.cx, forgotten).await?;
-        doubtful_rows::hold_back(self.cx, table, &doubtful).await?;
+        held_rows::hold_back(self.cx, table, &doubtful).await?;
         progress.held = progress.held.max(doubtful.len() as u64);
         Ok(())
     }

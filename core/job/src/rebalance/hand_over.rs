@@ -9,8 +9,8 @@
 //! *Tombstones.* The present holders collect tombstones without asking this node. So a row that all
 //! of them lack either never reached them, or was deleted. A young one never reached them, and is
 //! sent to them. An older one is not sent, because that might revive a deleted object. The
-//! [judge](crate::sync::judge) decides whether it goes, or is [held
-//! back](crate::sync::doubtful_rows).
+//! [judge](crate::returning::judge) decides whether it goes, or is [held
+//! back](crate::returning::held_rows).
 //!
 //! *Unreferenced data.* Where a holder has an earlier row at the same key, nothing was deleted, and
 //! even an old row is sent. But then its data must be there. If no holder's row names old data, the
@@ -45,7 +45,7 @@ use crate::{
     facts::offload_progress::{HandOverProgress, ResumePoint},
     gc::own_drops::forget_drops,
     pacing::{TimeSlice, rest_after_page},
-    sync::{judge::Judge, old_drops::remove_dropped_lists},
+    returning::{judge::Judge, old_drops::remove_dropped_lists},
 };
 
 /// Partitions whose fingerprints are compared at a time: a question of 1 KiB, an answer of 2 KiB.

@@ -17,8 +17,8 @@ use crate::{
         offload_progress::{HandOverProgress, OffloadRow},
         received::{is_deleted_as_lost, read_received_time},
     },
-    sync::{
-        doubtful_rows,
+    returning::{
+        held_rows,
         judge::Judge,
         visibility::{Fate, examine_rows},
     },
@@ -81,10 +81,10 @@ impl HandOver<'_> {
             }
         }
         // A second try meets rows that are held already, so the stored count decides.
-        let before = doubtful_rows::count_rows(self.cx).await?;
-        doubtful_rows::hold_back(self.cx, table, &blocked).await?;
-        progress.blocked += doubtful_rows::count_rows(self.cx).await?.saturating_sub(before);
-        doubtful_rows::hold_back(self.cx, table, &renamed).await?;
+        let before = held_rows::count_rows(self.cx).await?;
+        held_rows::hold_back(self.cx, table, &blocked).await?;
+        progress.blocked += held_rows::count_rows(self.cx).await?.saturating_sub(before);
+        held_rows::hold_back(self.cx, table, &renamed).await?;
         let hidden = [blocked, renamed].concat();
         progress.held = progress.held.max(hidden.len() as u64);
         let is_held = |row_key: &[u8]| hidden.iter().any(|(held, _)| *held == row_key);

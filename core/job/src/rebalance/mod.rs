@@ -6,6 +6,5 @@ mod hidden_writes;
 mod named_data;
 pub mod offload;
 mod open_uploads;
-mod pending_row;
 mod returned_buckets;
 mod void_rows;

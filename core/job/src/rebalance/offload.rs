@@ -42,8 +42,8 @@ use crate::{
     gc::blocks::holders::release_page,
     outcome::wait_or_fail,
     pacing::{TimeSlice, rest_after_page},
+    returning::{held_rows, judge::Judge},
     rows::{commit_local, commit_quorum},
-    sync::{doubtful_rows, judge::Judge},
 };
 
 /// Tables whose rows are removed once they are handed over. Inline payloads go with their objects.
@@ -74,11 +74,11 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if row.phase() == Phase::AwaitingHolders {
         row.hand_over = rewind_pass(cx, &row.hand_over).await;
     }
-    let held = doubtful_rows::count_rows(cx).await?;
+    let held = held_rows::count_rows(cx).await?;
     row.begin_run(held, damage::is_withholding(cx).await?, is_clean);
     let outcome = run_phases(cx, slice, &mut row, is_clean).await;
     if stored.restore && !row.restore {
-        doubtful_rows::remove_marks(cx).await?;
+        held_rows::remove_marks(cx).await?;
     }
     if row != stored {
         PROGRESS_ROW.save(cx, &row).await?;
@@ -129,7 +129,7 @@ async fn run_phases(
             Phase::AwaitingOperator => {
                 row.record_examination(cx.view());
                 if row.restore {
-                    row.end_partial_restoration(doubtful_rows::count_unrestorable(cx).await?);
+                    row.end_partial_restoration(held_rows::count_unrestorable(cx).await?);
                 }
                 return Ok(JobOutcome::Done);
             }
@@ -168,7 +168,7 @@ async fn publish_held_rows(cx: &Cx, slice: TimeSlice) -> Result<JobOutcome, Peer
         examined_for,
         ..OffloadRow::default()
     };
-    while doubtful_rows::publish_page(cx, PROGRESS_ROW.set_op(&row)).await? {
+    while held_rows::publish_page(cx, PROGRESS_ROW.set_op(&row)).await? {
         if slice.is_over(cx) {
             return Ok(JobOutcome::Paused);
         }

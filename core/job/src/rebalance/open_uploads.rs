@@ -4,7 +4,7 @@
 //! An open upload proves that its parts were not deleted. But it does not name their data, so the
 //! holders may have dropped that as an interrupted write. A client could then complete an
 //! unreadable object. So a part is sent only if the holders refer to all its blocks, and is [held
-//! back](doubtful_rows) otherwise.
+//! back](held_rows) otherwise.
 
 use std::collections::BTreeSet;
 
@@ -25,8 +25,8 @@ use super::hand_over::HandOver;
 use crate::{
     facts::offload_progress::HandOverProgress,
     pacing::rest_after_page,
+    returning::held_rows,
     rows::{malformed_key, parse_position},
-    sync::doubtful_rows,
 };
 
 impl HandOver<'_> {
@@ -88,7 +88,7 @@ impl HandOver<'_> {
                 doubtful.push((&row_key[..], &encoded[..]));
             }
         }
-        doubtful_rows::hold_back(self.cx, table, &doubtful).await?;
+        held_rows::hold_back(self.cx, table, &doubtful).await?;
         progress.held = progress.held.max(doubtful.len() as u64);
         let sender = HandOver { restore: true, ..*self };
         sender.send_lists(sets, lists, progress).await?;

@@ -29,8 +29,8 @@ use mews_store::{
 
 use crate::{
     pacing::rest_after_page,
+    returning::visibility::{read_at_holders, read_one},
     rows::{commit_local, get_row, remove_op},
-    sync::visibility::{read_at_holders, read_one},
 };
 
 /// Objects from before `received` were known to both sides.

@@ -15,10 +15,8 @@ use mews_store::{
     table::{self, key, upload::IntentRow},
 };
 
-use super::{
-    hand_over::{HandOver, has_write_quorum},
-    pending_row::{HolderFacts, PendingRow, VoidCause},
-};
+use super::hand_over::{HandOver, has_write_quorum};
+use crate::returning::pending_row::{HolderFacts, PendingRow, VoidCause};
 
 impl HandOver<'_> {
     /// The intents that make the holders discard the parts of completed uploads. Such an intent may

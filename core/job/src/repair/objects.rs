@@ -33,8 +33,8 @@ use mews_store::{
 use super::RepairRun;
 use crate::{
     facts::damage::read_damage_count,
+    returning::held_rows,
     rows::{commit_if, commit_local, parse_position, scan_from, scan_meta},
-    sync::doubtful_rows,
     version_name::name_version,
 };
 
@@ -127,7 +127,7 @@ fn must_check(view: &View, position: Position) -> bool {
 /// repair began.
 async fn forget_unused_keys(cx: &Cx) -> Result<(), PeerError> {
     // These rows may need any key.
-    if read_damage_count(cx).await?.is_some() || doubtful_rows::count_rows(cx).await? > 0 {
+    if read_damage_count(cx).await?.is_some() || held_rows::count_rows(cx).await? > 0 {
         return Ok(());
     }
     for (key, _) in scan_meta(cx, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows {

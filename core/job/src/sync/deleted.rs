@@ -6,7 +6,7 @@
 //! fetch rows of a recovering node. At the end of its recovery, it removes what was deleted.
 //!
 //! The [judge] decides about each old row that none of its other holders has, nor a later one at
-//! its key. Among [foreign](super::origin) rows, it also decides about the young ones.
+//! its key. Among [foreign](origin) rows, it also decides about the young ones.
 //!
 //! The others may have an earlier row at the key: that of the last acknowledged write, or its
 //! tombstone. This node had it too, or would have fetched it, but the later row replaced it here.
@@ -16,7 +16,7 @@
 //! References to blocks are removed only if no holder lists their data either, so that no remaining
 //! object loses its blocks.
 //!
-//! An object or upload that is in doubt is [held back](super::doubtful_rows) for the operator.
+//! An object or upload that is in doubt is [held back](held_rows) for the operator.
 //!
 //! The judge knows only the history of this database, but recovering nodes fetch each other's rows.
 //! After such a fetch, an object is also held back if another holder holds it back, or does not
@@ -59,9 +59,6 @@ use mews_store::{
 use super::{
     SyncError, SyncRun,
     compare::{PositionRange, key_range, split_positions},
-    doubtful_rows,
-    judge::{self, Judge, Testimony, Verdict},
-    origin,
     pending_markers::is_pending_marker,
 };
 use crate::{
@@ -70,6 +67,11 @@ use crate::{
         remains::{DataRemains, read_remains},
     },
     pacing::{rest_after_page, run_concurrently},
+    returning::{
+        held_rows,
+        judge::{self, Judge, Testimony, Verdict},
+        origin,
+    },
     row_origin,
     rows::{commit_local, remove_op},
 };
@@ -272,7 +274,7 @@ impl SyncRun<'_> {
             }
             let doubtful: Vec<_> =
                 doubtful.iter().map(|row| (&row.key[..], &row.value[..])).collect();
-            doubtful_rows::hold_back(self.cx, table, &doubtful).await?;
+            held_rows::hold_back(self.cx, table, &doubtful).await?;
             held += doubtful.len();
             for (node, keys) in earlier {
                 self.fetch_rows(node, table, keys, 1).await?;

@@ -15,15 +15,9 @@
 mod changes;
 mod compare;
 mod deleted;
-pub mod doubtful_rows;
-pub(super) mod judge;
 mod objects;
-pub(super) mod old_drops;
-mod origin;
 mod pending_markers;
 mod positions;
-pub mod visibility;
-mod witness;
 
 use std::{
     cmp::Reverse,
@@ -55,6 +49,7 @@ use crate::{
     facts::{catch_up, recheck::LAST_RECOVERY_ROW},
     outcome::wait_or_fail,
     pacing::yield_to_requests,
+    returning::{old_drops, origin, witness::EndedSync},
 };
 
 /// Partitions whose fingerprints are requested at a time: with seven tables, a question of some 5
@@ -107,7 +102,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         return Ok(judge_incomplete_run(cx, run.skipped_reachable).await);
     }
     if view.has_role() || view.recovering {
-        run.record_synced(coverage).await?;
+        run.summarize(coverage).record_synced().await?;
     }
     if run.has_read_quorums {
         cx.ask(control::ReportQuorumSync).await;
@@ -361,6 +356,30 @@ impl<'a> SyncRun<'a> {
                 Ok(())
             }
         }
+    }
+
+    fn summarize(&self, coverage: Coverage) -> EndedSync<'_> {
+        EndedSync {
+            cx: self.cx,
+            began: self.began,
+            complete_peers: &self.complete_peers,
+            last_recoveries: &self.last_recoveries,
+            has_complete_quorum: coverage == Coverage::Quorum,
+            has_pulled_from_all: self.has_pulled_from_all(),
+        }
+    }
+
+    /// Whether this run has fetched the rows of all other storage nodes, and none of these has
+    /// lacked any.
+    fn has_pulled_from_all(&self) -> bool {
+        let sets = self.cx.view().ring.full_copy_write_sets();
+        let mut others =
+            sets.iter().flat_map(|set| set.nodes).filter(|node| **node != self.cx.view().node);
+        others.all(|node| {
+            self.complete_peers.contains_key(node)
+                && !self.incomplete_peers.contains(node)
+                && !self.failed_peers.contains(node)
+        })
     }
 
     /// Whether a failed peer has lost only one of its connections. It never goes down then, so no

@@ -15,7 +15,7 @@ use mews_store::table::{access::BucketRow, reshard};
 use super::{recovery::adopt_lineage, *};
 use crate::{
     facts::{offload_progress::assess_doubt, received},
-    sync::{doubtful_rows::HeldPage, visibility::Obstacle},
+    returning::{held_rows::HeldPage, visibility::Obstacle},
 };
 
 pub(super) const SURVIVOR: usize = 1;
@@ -99,7 +99,7 @@ impl Disaster {
     }
 
     pub fn publish(&mut self, at: usize) {
-        let request = |cx| async move { doubtful_rows::request_publication(&cx).await };
+        let request = |cx| async move { held_rows::request_publication(&cx).await };
         assert_eq!(self.cluster.run_flow(at, request), Ok(true));
         self.hand_over(at);
     }
@@ -131,7 +131,7 @@ impl Disaster {
     }
 
     fn read_held(&mut self, at: usize) -> HeldPage {
-        let list = |cx| async move { doubtful_rows::list_held(&cx, &[]).await };
+        let list = |cx| async move { held_rows::list_held(&cx, &[]).await };
         self.cluster.run_flow(at, list).unwrap()
     }
 

@@ -11,7 +11,6 @@ mod damaged_rows;
 mod earlier_snapshots;
 mod fetch;
 mod hand_over;
-mod held_rows;
 mod held_search;
 mod hidden_writes;
 mod keep;
@@ -31,6 +30,7 @@ mod pause_boundary;
 mod presence;
 mod proof;
 mod proof_cost;
+mod publication;
 mod queue;
 mod random_crashes;
 mod recheck;
@@ -108,8 +108,8 @@ use mews_store::{
 
 use crate::{
     outcome::NO_AGREED_TIME,
+    returning::held_rows,
     rows::{commit_quorum, merge_op, parse_position, remove_op},
-    sync::doubtful_rows,
     *,
 };
 
@@ -230,12 +230,12 @@ impl ClusterJobs for Cluster {
     }
 
     fn count_held(&mut self, at: usize) -> u64 {
-        self.run_flow(at, |cx| async move { doubtful_rows::count_rows(&cx).await }).unwrap()
+        self.run_flow(at, |cx| async move { held_rows::count_rows(&cx).await }).unwrap()
     }
 
     fn publish_held(&mut self, at: usize) {
         let requested =
-            self.run_flow(at, |cx| async move { doubtful_rows::request_publication(&cx).await });
+            self.run_flow(at, |cx| async move { held_rows::request_publication(&cx).await });
         assert_eq!(requested, Ok(true));
         assert_ne!(self.run(at, Job::Offload), JobOutcome::Paused);
         assert_eq!(self.count_held(at), 0);

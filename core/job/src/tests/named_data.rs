@@ -121,7 +121,7 @@ fn discarding_held_references_keeps_the_blocks_of_a_synced_object() {
     let mut cluster = return_after_half_a_sync(&written, &object);
     assert_eq!(cluster.hosts[0].files.store(std::slice::from_ref(&block)), [Ok(())]);
     cluster.run_to_end(0, Job::Offload);
-    let discarded = cluster.run_flow(0, |cx| async move { doubtful_rows::discard_rows(&cx).await });
+    let discarded = cluster.run_flow(0, |cx| async move { held_rows::discard_rows(&cx).await });
     assert_eq!(discarded, Ok(1));
     cluster.run_jobs_for_hours(3);
     assert!((2..5).all(|index| cluster.hosts[index].is_block_intact(block.hash())));
@@ -171,7 +171,7 @@ fn hand_over_holds_a_part_of_an_open_upload_that_may_lack_blocks() {
         cluster.run_to_end(0, Job::Offload);
         assert_eq!(cluster.count_held(0), 1);
         assert_eq!(cluster.row_counts(Table::Part)[2..], [0, 0, 0]);
-        let publish = |cx| async move { doubtful_rows::request_publication(&cx).await };
+        let publish = |cx| async move { held_rows::request_publication(&cx).await };
         assert_eq!(cluster.run_flow(0, publish), Ok(true));
         cluster.run_to_end(0, Job::Offload);
         assert_eq!(cluster.count_held(0), 0);

@@ -157,8 +157,8 @@ fn a_bucket_with_held_objects_is_not_empty() {
 #[test]
 fn held_objects_are_listed_by_bucket_and_key() {
     let mut cluster = restore_into_new_cluster(true);
-    let listed = cluster.run_flow(2, |cx| async move { doubtful_rows::list_held(&cx, &[]).await });
-    let doubtful_rows::HeldPage { objects, next, .. } = listed.unwrap();
+    let listed = cluster.run_flow(2, |cx| async move { held_rows::list_held(&cx, &[]).await });
+    let held_rows::HeldPage { objects, next, .. } = listed.unwrap();
     let keys: Vec<&str> = objects.iter().map(|held| held.name.key.as_str()).collect();
     assert_eq!((keys, next), (vec!["key", "new"], None));
 }
@@ -281,7 +281,7 @@ fn an_earlier_version_does_not_replace_a_held_one() {
             cluster.hosts[2].apply_ops(vec![Op::merge(row_key.clone(), &build_row(version))]);
             let (row_key, value) = (row_key.clone(), table::encode(&build_row(version)));
             let held = cluster.run_flow(2, |cx| async move {
-                doubtful_rows::hold_back(&cx, Table::Object, &[(&row_key, &value)]).await
+                held_rows::hold_back(&cx, Table::Object, &[(&row_key, &value)]).await
             });
             held.unwrap();
         }

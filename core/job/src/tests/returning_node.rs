@@ -346,7 +346,7 @@ fn the_only_copy_is_held_back_with_its_data() {
 #[ignore = "left to .ci/run"]
 fn discarding_held_back_row_drops_its_data() {
     let mut cluster = return_with_the_only_copy();
-    let discarded = cluster.run_flow(2, |cx| async move { doubtful_rows::discard_rows(&cx).await });
+    let discarded = cluster.run_flow(2, |cx| async move { held_rows::discard_rows(&cx).await });
     assert_eq!(discarded, Ok(1));
     (0..3).for_each(|at| super::repair::run_repair(&mut cluster, at, Repair::Versions));
     cluster.run_jobs_for_days();

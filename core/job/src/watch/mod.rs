@@ -41,9 +41,9 @@ use crate::{
     gc::pause::OwnFindings,
     keep,
     repair::{self, Repair},
+    returning::held_rows,
     rows::{commit_local, scan_meta},
     snapshot::{earlier, unreadable},
-    sync::doubtful_rows,
     variables,
 };
 
@@ -111,7 +111,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let keys = keys.iter().filter_map(|(row_key, _)| key_use::parse_row_key(row_key));
     let keys: BTreeSet<_> = keys.chain(keep::list_encryption_keys(cx).await?).collect();
     notices.keys_in_use = keys.into_iter().map(u64::from_be_bytes).collect();
-    let held_rows = doubtful_rows::count_rows(cx).await?;
+    let held_rows = held_rows::count_rows(cx).await?;
     notices.doubt = assess_doubt(cx, held_rows).await?;
     notices.snapshots = earlier::describe_snapshots(cx).await?;
     let due_check = recheck::find_due_check(cx).await?;

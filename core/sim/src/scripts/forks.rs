@@ -7,7 +7,7 @@ use mews_core::{
     admin_api::call::Call,
     effect::{Effect, PeerEffect},
     id::NodeId,
-    job::sync::doubtful_rows,
+    job::returning::held_rows,
     node::{control, gossip::DoubtState, status::Status},
     placement::layout::ParametersChange,
     store::{HELD_COUNT_KEY, Op, Read, Table, digest::FullRow},
@@ -342,7 +342,7 @@ impl Stress {
             return;
         };
         let publish = |cx| async move {
-            doubtful_rows::request_publication(&cx).await.expect("its database works");
+            held_rows::request_publication(&cx).await.expect("its database works");
         };
         self.cluster.start_task(host, Task::new("publish", self.rng.seed(), view, publish));
     }

@@ -1,4 +1,4 @@
-//! The pure decisions of a [hand-over](super::hand_over) about one row: whether a holder gets it,
+//! The pure decisions of a [hand-over](crate::rebalance::hand_over) about one row: whether a holder gets it,
 //! and what becomes of it here.
 
 use std::collections::BTreeMap;
@@ -16,14 +16,12 @@ use mews_store::{
     tombstone,
 };
 
-use crate::{
-    row_origin::parse_origin,
-    sync::judge::{Testimony, Verdict},
-};
+use super::judge::{Testimony, Verdict};
+use crate::row_origin::parse_origin;
 
 /// What the holders have at the key of a row, after the row was sent to those that may get it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct HolderFacts {
+pub(crate) struct HolderFacts {
     /// A write quorum has the row, or a later one.
     pub has_quorum: bool,
     pub all_answered: bool,
@@ -36,7 +34,7 @@ pub(super) struct HolderFacts {
 /// Why a holder stores no more rows under the ID of an upload or of data. A drop overrides a
 /// completion, as in the merge of their intents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum VoidCause {
+pub(crate) enum VoidCause {
     /// The row is a part, and the manifest has replaced the parts of its upload.
     Completed,
     /// The data is dropped there. An object of this node may still need the row.
@@ -45,7 +43,7 @@ pub(super) enum VoidCause {
 
 /// What becomes of a row on the node that hands it over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RowVerdict {
+pub(crate) enum RowVerdict {
     /// The holders have the row. The offload removes it.
     Delivered,
     /// The holders do not need the row. The offload removes it.
@@ -59,13 +57,13 @@ pub(super) enum RowVerdict {
     Hold,
     /// The row is in doubt, and belongs to an object or upload at its position. It stays in its
     /// table, and shares that fate. If the holders have its owner,
-    /// [`named_data`](super::named_data) sends a list, a manifest or a part.
+    /// `rebalance::named_data` sends a list, a manifest or a part.
     FollowOwner,
     /// The row is damaged, and no holder has a copy.
     Withhold,
 }
 
-pub(super) fn judge_damaged_row(holders: HolderFacts) -> RowVerdict {
+pub(crate) fn judge_damaged_row(holders: HolderFacts) -> RowVerdict {
     match (holders.all_lack_key, holders.all_answered) {
         (false, _) => RowVerdict::Delivered,
         (true, false) => RowVerdict::Wait,
@@ -74,7 +72,7 @@ pub(super) fn judge_damaged_row(holders: HolderFacts) -> RowVerdict {
 }
 
 /// Marks rows as incomplete if their data may have been dropped, because no holder refers to it.
-pub(super) fn mark_unreferenced(
+pub(crate) fn mark_unreferenced(
     table: Table,
     rows: &mut [Option<PendingRow>],
     answers: &BTreeMap<NodeId, Testimony>,
@@ -103,7 +101,7 @@ pub(super) fn mark_unreferenced(
 /// current. Clients may have deleted that version on the holders, which promote for themselves.
 /// For an object with blocks, [`mark_unreferenced`] has the same effect. A promoted delete marker
 /// stays complete unless a holder has a later version, because only this node may have the marker.
-pub(super) fn mark_foreign_promotions(
+pub(crate) fn mark_foreign_promotions(
     rows: &mut [Option<PendingRow>],
     answers: &BTreeMap<NodeId, Testimony>,
 ) {
@@ -124,7 +122,7 @@ pub(super) fn mark_foreign_promotions(
 }
 
 /// A row that too few of its holders have.
-pub(super) struct PendingRow {
+pub(crate) struct PendingRow {
     pub key: Vec<u8>,
     pub value: Vec<u8>,
     pub inline: Option<serde_bytes::ByteBuf>,
@@ -146,7 +144,7 @@ pub(super) struct PendingRow {
     pub completion: Option<VersionId>,
 }
 
-pub(super) enum SendDecision {
+pub(crate) enum SendDecision {
     /// The holder has it, or something later.
     AlreadyThere,
     /// The holder applies it only if the guard holds.
@@ -156,19 +154,19 @@ pub(super) enum SendDecision {
 }
 
 impl PendingRow {
-    pub(super) fn position(&self) -> Option<Position> {
+    pub(crate) fn position(&self) -> Option<Position> {
         key::position_of(&self.key)
     }
 
     /// Whether the row is too old to be sent to the holders that lack it, and one holder has it.
-    pub(super) fn awaits_anti_entropy(&self, holders: HolderFacts) -> bool {
+    pub(crate) fn awaits_anti_entropy(&self, holders: HolderFacts) -> bool {
         let is_on_too_few = holders.all_answered && !holders.has_quorum && !holders.all_lack_key;
         is_on_too_few && self.is_complete && self.may_be_deleted
     }
 
     /// `if_missing` is the verdict of the judge, which counts only for a row that the holders can
     /// neither have nor get.
-    pub(super) fn judge(
+    pub(crate) fn judge(
         &self,
         table: Table,
         holders: HolderFacts,
@@ -207,7 +205,7 @@ impl PendingRow {
     }
 
     /// Decides about a holder that has `theirs` at the row's key.
-    pub(super) fn decide_send(&self, table: Table, theirs: Option<&Stored>) -> SendDecision {
+    pub(crate) fn decide_send(&self, table: Table, theirs: Option<&Stored>) -> SendDecision {
         let Self { key, value, inline, may_be_deleted, is_complete, .. } = self;
         if let Some(Stored::Sound(theirs)) = theirs
             && let Ok(merged) = merge::merge_encoded(table, theirs.clone(), value.clone())
@@ -236,7 +234,7 @@ impl PendingRow {
     /// The version or delete marker that must accompany an old row of an object with versions. The
     /// holders lack the version's own row, so that row counts as deleted and is never sent. Without
     /// the version, a GET and the list of versions would disagree about the latest one.
-    pub(super) fn plan_version_row(&self, table: Table) -> Option<Op> {
+    pub(crate) fn plan_version_row(&self, table: Table) -> Option<Op> {
         if table != Table::Object || !self.may_be_deleted {
             return None;
         }

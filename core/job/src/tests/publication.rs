@@ -56,7 +56,7 @@ fn a_held_object_whose_data_was_dropped_is_reported_as_unrestorable() {
         cluster.hosts[index].apply_ops(vec![dropped]);
     }
     let requested =
-        cluster.run_flow(0, |cx| async move { doubtful_rows::request_publication(&cx).await });
+        cluster.run_flow(0, |cx| async move { held_rows::request_publication(&cx).await });
     assert_eq!(requested, Ok(true));
     cluster.run_to_end(0, Job::Offload);
     assert_eq!(cluster.count_held(0), 1, "the object is held again");
@@ -67,7 +67,7 @@ fn a_held_object_whose_data_was_dropped_is_reported_as_unrestorable() {
 #[test]
 fn discarding_held_rows_lets_a_removed_node_drain() {
     let (mut cluster, block) = return_with_an_object_in_doubt();
-    let discarded = cluster.run_flow(0, |cx| async move { doubtful_rows::discard_rows(&cx).await });
+    let discarded = cluster.run_flow(0, |cx| async move { held_rows::discard_rows(&cx).await });
     assert_eq!(discarded, Ok(2));
     cluster.run_jobs_for_hours(3);
     let progress = cluster.run_to_end(0, Job::Offload).offloaded;
@@ -95,7 +95,7 @@ fn an_object_that_is_deleted_while_rows_are_held_raises_no_second_question() {
         let key = key::object(BUCKET, 0, b"deleted later");
         cluster.hosts[index].apply_ops(vec![Op::Forget { table: Table::Object, key }]);
     }
-    let discarded = cluster.run_flow(0, |cx| async move { doubtful_rows::discard_rows(&cx).await });
+    let discarded = cluster.run_flow(0, |cx| async move { held_rows::discard_rows(&cx).await });
     assert_eq!(discarded, Ok(1));
     cluster.run_jobs_for_hours(3);
     assert_eq!((cluster.count_held(0), cluster.hosts[0].count(Table::Object)), (0, 0));
@@ -120,7 +120,7 @@ fn a_restoration_revives_no_object_that_was_deleted_while_rows_were_held() {
         cluster.hosts[index].apply_ops(vec![Op::Forget { table: Table::Object, key }]);
     }
     let requested =
-        cluster.run_flow(0, |cx| async move { doubtful_rows::request_publication(&cx).await });
+        cluster.run_flow(0, |cx| async move { held_rows::request_publication(&cx).await });
     assert_eq!(requested, Ok(true));
     cluster.run_to_end(0, Job::Offload);
     assert_eq!(cluster.row_counts(Table::Object)[2..], [1, 1, 1]);
@@ -150,7 +150,7 @@ fn a_row_that_arrives_while_rows_are_held_is_not_discarded_with_them() {
     let version = version_now(&cluster, 2);
     cluster.hosts[0].apply_ops(vec![object_op(b"late", version, inline_content())]);
     cluster.elapse(DAY);
-    let discarded = cluster.run_flow(0, |cx| async move { doubtful_rows::discard_rows(&cx).await });
+    let discarded = cluster.run_flow(0, |cx| async move { held_rows::discard_rows(&cx).await });
     assert_eq!(discarded, Ok(1));
     cluster.run_jobs_for_hours(3);
     assert_eq!(cluster.count_held(0), 1, "the late row gets a question of its own");

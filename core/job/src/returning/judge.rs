@@ -1,6 +1,6 @@
 //! Decides whether a row that its holders lack was deleted, or is the last copy. Both a
-//! [recovery](super::deleted) and a [hand-over](crate::rebalance::hand_over) ask this judge, and
-//! [hold back](super::doubtful_rows) the rows in doubt.
+//! [recovery](crate::sync) and a [hand-over](crate::rebalance::hand_over) ask this judge, and
+//! [hold back](super::held_rows) the rows in doubt.
 //!
 //! A tombstone is later than the row that it deletes, and lives for a day. So a younger row was not
 //! deleted: the holders would have its tombstone.

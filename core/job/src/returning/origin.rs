@@ -26,10 +26,10 @@ const LOSS_CAUSE: &str = "the database was restored from a snapshot of an earlie
 
 /// Exists if this recovery has fetched from a node that had yet to judge its own rows. It is
 /// stored, because that node may be down when a later run judges them here.
-pub(super) const UNJUDGED_ROWS: MetaRow<()> = MetaRow::new(MetaKey::UnjudgedRows);
+pub(crate) const UNJUDGED_ROWS: MetaRow<()> = MetaRow::new(MetaKey::UnjudgedRows);
 
 /// Call before fetching objects from a recovering node.
-pub(super) async fn mark_unjudged_rows(cx: &Cx) -> Result<(), PeerError> {
+pub(crate) async fn mark_unjudged_rows(cx: &Cx) -> Result<(), PeerError> {
     if UNJUDGED_ROWS.exists(cx).await? {
         return Ok(());
     }
@@ -43,7 +43,7 @@ async fn read_origin(cx: &Cx) -> Result<Option<OriginRow>, PeerError> {
 
 /// Makes the database a part of this node's cluster, and records whether it brings rows from
 /// elsewhere.
-pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
+pub(crate) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
     let view = cx.view();
     let origin = read_origin(cx).await?;
     let has_other_cluster = origin.as_ref().is_some_and(|stored| stored.cluster.is_some());
@@ -76,7 +76,7 @@ pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
 
 /// Whether this recovering node may have acknowledged writes alone, by an outdated layout with one
 /// copy. A restored image does so until a peer answers, and no later holder gets these writes.
-pub(super) async fn may_have_written_alone(cx: &Cx) -> Result<bool, PeerError> {
+pub(crate) async fn may_have_written_alone(cx: &Cx) -> Result<bool, PeerError> {
     let stored = get_value(cx, Table::Meta, SYNCED_LAYOUT_KEY).await?.and_then(Stored::sound);
     let bytes = stored.and_then(|value| <[u8; 8]>::try_from(value).ok());
     let synced = bytes.map_or(ROWS_LOST, u64::from_be_bytes);
@@ -93,19 +93,19 @@ pub(super) async fn may_have_written_alone(cx: &Cx) -> Result<bool, PeerError> {
 }
 
 /// Records that the database has rows from now on that no write quorum has.
-pub(super) fn mark_foreign_op(cx: &Cx) -> Op {
+pub(crate) fn mark_foreign_op(cx: &Cx) -> Op {
     let foreign_since = Some(cx.view().median_time(cx.now()).date());
     meta::ORIGIN.set_op(&OriginRow { cluster: cx.view().cluster, foreign_since })
 }
 
-pub(super) async fn has_foreign_rows(cx: &Cx) -> Result<bool, PeerError> {
+pub(crate) async fn has_foreign_rows(cx: &Cx) -> Result<bool, PeerError> {
     let native = OriginRow { cluster: cx.view().cluster, foreign_since: None };
     Ok(read_origin(cx).await?.is_some_and(|stored| stored != native))
 }
 
 /// Ends the time of foreign rows, if `are_fetched` says that the other nodes have fetched all rows
 /// since it began.
-pub(super) async fn end_foreign_time(
+pub(crate) async fn end_foreign_time(
     cx: &Cx,
     are_fetched: impl FnOnce(Timestamp) -> bool,
 ) -> Result<(), PeerError> {

@@ -37,7 +37,7 @@ use crate::{
 const CONCURRENT_CHECKS: usize = 16;
 
 /// Needs no other node to answer.
-pub(super) async fn forget_all(cx: &Cx) -> Result<(), PeerError> {
+pub(crate) async fn forget_all(cx: &Cx) -> Result<(), PeerError> {
     // Commits are applied in order, so the scans also see the last commit of a cancelled job.
     commit_local(cx, vec![record_recovery_op(cx)]).await?;
     // The queue comes first: a drop that a peer writes meanwhile is proven, and needs its cleanup.

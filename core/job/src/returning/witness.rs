@@ -1,7 +1,9 @@
 //! Records since when the database of a node has lost nothing. Only then does a missing row prove a
 //! deletion.
 
-use mews_base::time::Timestamp;
+use std::collections::BTreeMap;
+
+use mews_base::{id::NodeId, time::Timestamp};
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::{
     loss::{WITNESS_KEY, Witness},
@@ -9,7 +11,7 @@ use mews_domain::{
 };
 use mews_store::{Op, SYNCED_LAYOUT_KEY, Table, claim, table};
 
-use super::{Coverage, SyncRun, doubtful_rows, origin};
+use super::{held_rows, origin};
 use crate::{
     facts::{
         loss::record_loss, offload_progress::read_clean_version, recheck,
@@ -30,10 +32,25 @@ const LOSS_CAUSE: &str = "this node has lost rows, and too few other nodes had c
 /// The database has never lost anything.
 const NEVER_LOST: Timestamp = Timestamp(0);
 
-impl SyncRun<'_> {
+/// The findings of a sync that lets this node vouch for its rows.
+pub(crate) struct EndedSync<'a> {
+    pub cx: &'a Cx,
+    pub began: Timestamp,
+    /// Peers that have all rows that they should have, and since when they have lost nothing.
+    pub complete_peers: &'a BTreeMap<NodeId, Option<Witness>>,
+    /// The latest recovery that each of those peers knows of.
+    pub last_recoveries: &'a BTreeMap<NodeId, Timestamp>,
+    /// Whether each partition had a read quorum of complete holders. Otherwise, acknowledged rows
+    /// may be lost.
+    pub has_complete_quorum: bool,
+    /// Whether all other storage nodes were complete, and have answered.
+    pub has_pulled_from_all: bool,
+}
+
+impl EndedSync<'_> {
     /// Records in the database that it has all rows that this node should have under this layout
     /// version, and since when.
-    pub(super) async fn record_synced(&self, coverage: Coverage) -> Result<(), PeerError> {
+    pub async fn record_synced(&self) -> Result<(), PeerError> {
         let keys = [SYNCED_LAYOUT_KEY, WITNESS_KEY].map(|key| (Table::Meta, key.to_vec()));
         let stored = quorum::get_local(self.cx, keys.to_vec()).await?;
         let witness = Witness::decode(stored.get(1).and_then(Option::as_ref));
@@ -48,11 +65,11 @@ impl SyncRun<'_> {
             }
         }
         let witness = Witness {
-            since: self.lossless_since(coverage, witness),
+            since: self.lossless_since(witness),
             forced: self.cx.view().ring.forced_version(),
             compared,
             complete_since: if self.is_complete() { before.complete_since } else { self.now() },
-            last_full_sync: if self.has_pulled_from_all() {
+            last_full_sync: if self.has_pulled_from_all {
                 self.began
             } else {
                 before.last_full_sync
@@ -70,8 +87,7 @@ impl SyncRun<'_> {
         let has_writers = self.cx.view().ring.members().len() > 1;
         let suspension =
             (lost && has_writers).then(|| claim::suspend_claims(self.cx.own_time().date()));
-        let loss =
-            (lost && coverage < Coverage::Quorum).then(|| record_loss(self.now(), LOSS_CAUSE));
+        let loss = (lost && !self.has_complete_quorum).then(|| record_loss(self.now(), LOSS_CAUSE));
         let mut ops: Vec<Op> = ops.chain(suspension).chain(loss).collect();
         ops.extend(self.request_restoration_after_loss(witness).await?);
         ops.extend(self.schedule_recheck().await?);
@@ -98,7 +114,7 @@ impl SyncRun<'_> {
     }
 
     /// The date for a witness, by the [`MedianTime`](mews_cluster::view::MedianTime).
-    pub(super) fn now(&self) -> Timestamp {
+    fn now(&self) -> Timestamp {
         self.cx.view().median_time(self.cx.now()).date()
     }
 
@@ -108,26 +124,13 @@ impl SyncRun<'_> {
             && self.cx.view().complete_version >= self.cx.view().ring.version()
     }
 
-    /// Whether this run has fetched the rows of all other storage nodes, and none of these has
-    /// lacked any.
-    fn has_pulled_from_all(&self) -> bool {
-        let sets = self.cx.view().ring.full_copy_write_sets();
-        let mut others =
-            sets.iter().flat_map(|set| set.nodes).filter(|node| **node != self.cx.view().node);
-        others.all(|node| {
-            self.complete_peers.contains_key(node)
-                && !self.incomplete_peers.contains(node)
-                && !self.failed_peers.contains(node)
-        })
-    }
-
     /// Whether this node has compared all its rows with all their holders: it neither holds back
     /// nor hands over any.
     async fn is_settled(&self) -> Result<bool, PeerError> {
         Ok(self.is_complete()
-            && self.has_pulled_from_all()
+            && self.has_pulled_from_all
             && read_clean_version(self.cx).await? >= self.cx.view().ring.version()
-            && doubtful_rows::count_rows(self.cx).await? == 0)
+            && held_rows::count_rows(self.cx).await? == 0)
     }
 
     /// The records of the other members. A time in the future is from a wrong clock, and would
@@ -149,7 +152,7 @@ impl SyncRun<'_> {
     }
 
     /// Since when this node has lost nothing, as of the end of a run.
-    fn lossless_since(&self, coverage: Coverage, stored: Option<Witness>) -> Timestamp {
+    fn lossless_since(&self, stored: Option<Witness>) -> Timestamp {
         let view = self.cx.view();
         let ring = &self.cx.view().ring;
         let now = self.now();
@@ -158,7 +161,7 @@ impl SyncRun<'_> {
             // Nothing was written before the first layout.
             return NEVER_LOST;
         }
-        if coverage < Coverage::Quorum {
+        if !self.has_complete_quorum {
             return now;
         }
         // The rows that this node has fetched are as complete as those of the others. During a
