@@ -1,14 +1,14 @@
 //! Sends a batch of rows that a [hand-over](super::hand_over) has found on too few holders, and
-//! carries out the verdict on each row.
+//! carries out the [answer](crate::returning::decision) for each row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::{id::NodeId, time::Timestamp};
 use mews_cluster::{effect::PeerError, quorum, view::Replicas};
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Stored, Table,
+    Batch, Op, Outcome, Read, Stored, Table,
     digest::{CompareQuery, FullRow, RowKey},
-    table::{self, key, queue::QueueItem, upload::IntentRow},
+    table::{self, key, upload::IntentRow},
     tombstone,
 };
 
@@ -18,16 +18,22 @@ use crate::{
     gc::remains::is_listed,
     repair,
     returning::{
+        decision::{Answer, LeftTo, decide_after_sending, decide_before_sending, may_be_deleted},
+        evidence::{Evidence, HolderRow, Occasion, Purpose, RowState},
         held_rows,
         judge::{self, Judge, Testimony, Verdict},
-        pending_row::{
-            HolderFacts, PendingRow, RowVerdict, SendDecision, judge_damaged_row,
-            mark_foreign_promotions, mark_unreferenced,
-        },
+        pending_row::PendingRow,
+        plan_part_cleanup,
     },
-    row_origin::{RowOrigin, parse_origin},
+    row_origin::parse_origin,
     rows::commit_local,
 };
+
+/// What each holder that has answered has at the keys of a batch.
+struct Answers {
+    by_holder: BTreeMap<NodeId, Testimony>,
+    are_complete: bool,
+}
 
 impl HandOver<'_> {
     /// Sends rows to those of their holders that have neither them nor something later. Counts the
@@ -44,66 +50,54 @@ impl HandOver<'_> {
             return Ok(());
         }
         let question = Testimony::ask_about(table, rows.iter().map(|(key, _)| key.clone()));
-        let answers =
+        let by_holder =
             self.read_from_all(sets, &question, |it| Some(Testimony::from_answer(it))).await;
-        let mut full_rows = self.load_full_rows(table, rows, progress).await?;
-        if self.restore && matches!(table, Table::Object | Table::Upload) {
-            Box::pin(self.mark_unpublished(table, &mut full_rows)).await?;
+        let mut holders = sets.iter().flat_map(|set| set.nodes);
+        let are_complete = holders.all(|node| by_holder.contains_key(node));
+        let answers = Answers { by_holder, are_complete };
+        let mut pending = self.load_full_rows(table, rows, &answers, progress).await?;
+        if self.purpose == Purpose::Publication && matches!(table, Table::Object | Table::Upload) {
+            Box::pin(self.ask_if_published(table, &mut pending)).await?;
         }
-        mark_unreferenced(table, &mut full_rows, &answers);
-        if table == Table::Object {
-            mark_foreign_promotions(&mut full_rows, &answers);
-        }
-        self.mark_dropped(sets, &mut full_rows).await;
+        self.ask_if_dropped(sets, &mut pending).await;
         if table == Table::BlockRef {
-            self.mark_listed(&mut full_rows, &answers).await?;
+            self.ask_if_listed(&mut pending, &answers).await?;
         }
+
         let completions = self.plan_completions(table, rows).await?;
-        let has = self.send_rows(table, &completions, &full_rows, &answers).await;
-        let all_answered =
-            sets.iter().flat_map(|set| set.nodes).all(|node| answers.contains_key(node));
-        let describe_holders = |at: usize| {
-            let is_missing = |it: &Testimony| it.values.get(at).is_some_and(Option::is_none);
-            HolderFacts {
-                has_quorum: has_write_quorum(sets, |node| has.contains(&(*node, at))),
-                all_answered,
-                all_lack_key: answers.values().all(is_missing),
-                void_cause: None,
-            }
-        };
-        let mut facts: Vec<_> = (0..full_rows.len()).map(describe_holders).collect();
-        self.mark_void(table, sets, &full_rows, &mut facts).await;
+        let has = self.send_rows(table, &completions, &pending, &answers).await;
+        for (at, row) in pending.iter_mut().enumerate() {
+            let Some(row) = row else { continue };
+            row.evidence.has_quorum = has_write_quorum(sets, |node| has.contains(&(*node, at)));
+        }
+        self.ask_if_void(table, sets, &mut pending).await;
+
         let mut forgotten = Vec::new();
         let mut doubtful = Vec::new();
-        for (((row_key, _), row), holders) in rows.iter().zip(&full_rows).zip(facts) {
-            let verdict = match row {
-                Some(row) => {
-                    let if_missing = self.judge_row(self.choose_judge(row), row, &answers);
-                    row.judge(table, holders, if_missing)
-                }
+        for (at, ((row_key, _), row)) in rows.iter().zip(&pending).enumerate() {
+            let evidence = match row {
+                Some(row) => row.evidence,
                 None if damage::is_damaged_here(self.cx, table, row_key).await => {
-                    judge_damaged_row(holders)
+                    let state = RowState::Damaged;
+                    Evidence { state, ..self.compare_with_holders(table, &[], &answers, at) }
                 }
                 // The row was removed meanwhile, or counts as waiting because it does not decode.
                 None => continue,
             };
-            debug_assert!(
-                all_answered || matches!(verdict, RowVerdict::Delivered | RowVerdict::Wait),
-                "{verdict:?} needs the answer of each holder"
-            );
-            match verdict {
-                RowVerdict::Delivered | RowVerdict::Obsolete => {}
-                RowVerdict::Wait => progress.waiting += 1,
-                RowVerdict::Forget => {
+            match (decide_after_sending(&evidence), row) {
+                (Answer::Leave(LeftTo::Offload), _) => {}
+                (Answer::Leave(LeftTo::Owner), _) => progress.has_kept_rows = true,
+                (Answer::Spread | Answer::Wait, _) => progress.waiting += 1,
+                (Answer::Forget, _) => {
                     forgotten.push(Op::Forget { table, key: row_key.clone() });
-                    forgotten.extend(self.plan_part_cleanup(table, row_key));
+                    // A layout may return the position before an offload has removed the parts.
+                    forgotten.extend(plan_part_cleanup(table, row_key, self.cx.own_time().date()));
                 }
-                RowVerdict::Hold => {
+                (Answer::Hold, Some(row)) => {
                     progress.has_kept_rows = true;
-                    doubtful.extend(row.as_ref().map(|row| (&row.key[..], &row.value[..])));
+                    doubtful.push((&row.key[..], &row.value[..]));
                 }
-                RowVerdict::FollowOwner => progress.has_kept_rows = true,
-                RowVerdict::Withhold => {
+                (Answer::Hold, None) => {
                     log::error!(
                         "cannot hand over damaged row {}, and no present holder has it; `mews \
                          status` shows what to do",
@@ -120,23 +114,11 @@ impl HandOver<'_> {
         Ok(())
     }
 
-    /// Queues the cleanup of a forgotten upload's parts. A layout may return their position to this
-    /// node before an offload has removed the parts, which would then stay on all holders for good.
-    fn plan_part_cleanup(&self, table: Table, row_key: &[u8]) -> Option<Op> {
-        if table != Table::Upload {
-            return None;
-        }
-        let position = key::position_of(row_key)?;
-        let (_, upload) = key::parse_key_and_id(row_key)?;
-        let job = QueueItem::TidyUpload { position, upload };
-        Some(Op::Enqueue { due: self.cx.own_time().date(), job })
-    }
-
     /// A write that began under the old layout can arrive after the earlier pass, which then proves
     /// nothing about its row. An eighth of the tombstone delay is for clocks that differ.
     fn choose_judge(&self, row: &PendingRow) -> Judge {
         let margin = self.cx.view().config.tombstone_delay / 8;
-        match (self.judged_since, row.written) {
+        match (self.judged_since, row.origin.written) {
             (Some(since), Some(written)) if written.after(margin) <= since => {
                 self.judge.after_hand_over(since)
             }
@@ -144,20 +126,13 @@ impl HandOver<'_> {
         }
     }
 
-    fn judge_row(
-        &self,
-        judge: Judge,
-        row: &PendingRow,
-        answers: &BTreeMap<NodeId, Testimony>,
-    ) -> Verdict {
-        row.position().zip(row.written).map_or(Verdict::InDoubt, |(position, written)| {
-            judge.judge_missing_row(self.cx.view(), position, written, answers)
+    fn judge_row(&self, judge: Judge, row: &PendingRow, answers: &Answers) -> Verdict {
+        row.position().zip(row.origin.written).map_or(Verdict::InDoubt, |(position, written)| {
+            judge.judge_missing_row(self.cx.view(), position, written, &answers.by_holder)
         })
     }
 
-    /// Keeps a restoration from sending old objects and uploads that the operator was not asked
-    /// about. Clients may have deleted them on the holders while other rows were held.
-    async fn mark_unpublished(
+    async fn ask_if_published(
         &self,
         table: Table,
         rows: &mut [Option<PendingRow>],
@@ -166,49 +141,45 @@ impl HandOver<'_> {
         let keys: Vec<_> = keys.map(|mark| (Table::Meta, mark)).collect();
         let marks = quorum::get_local(self.cx, keys).await?;
         for (row, mark) in rows.iter_mut().flatten().zip(marks) {
-            let is_old = row.written.is_some_and(|written| !judge::is_young(self.cx, written));
-            let is_tombstone = tombstone::is_tombstone(table, &row.value).unwrap_or(false);
-            row.may_be_deleted = mark.is_none() && is_old && !is_tombstone;
+            row.evidence.is_published = mark.is_some().into();
         }
         Ok(())
     }
 
-    /// Lets old references in doubt be sent if the holders list their data. Its object lives, and
-    /// may lack just this block.
-    async fn mark_listed(
+    /// Asks about the old references that are in doubt without the proof of an earlier pass,
+    /// because another node may have published their object since.
+    async fn ask_if_listed(
         &self,
         references: &mut [Option<PendingRow>],
-        answers: &BTreeMap<NodeId, Testimony>,
+        answers: &Answers,
     ) -> Result<(), PeerError> {
-        for (at, row) in references.iter_mut().enumerate() {
-            let is_missing = |it: &Testimony| it.values.get(at).is_some_and(Option::is_none);
-            if let Some(row) = row.as_mut().filter(|row| row.may_be_deleted)
-                && answers.values().all(is_missing)
+        for row in references.iter_mut().flatten() {
+            if may_be_deleted(&row.evidence)
+                && row.evidence.holders_row == HolderRow::Missing
                 && self.judge_row(self.judge, row, answers) == Verdict::InDoubt
             {
-                row.may_be_deleted = !is_listed(self.cx, &row.key, &row.value).await?;
+                row.evidence.is_listed = is_listed(self.cx, &row.key, &row.value).await?.into();
             }
         }
         Ok(())
     }
 
-    /// Marks rows as incomplete if the holders have dropped their data.
-    async fn mark_dropped(&self, sets: &[Replicas<'_>], rows: &mut [Option<PendingRow>]) {
-        let data = |row: &PendingRow| Some(key::intent(row.position()?, row.data?));
-        let named = rows.iter().enumerate();
-        let named = named.filter_map(|(at, row)| Some((at, data(row.as_ref()?)?)));
-        let (at, keys): (Vec<_>, Vec<_>) = named.unzip();
+    /// A holder that does not answer here still refuses a row of dropped data, by its guard.
+    async fn ask_if_dropped(&self, sets: &[Replicas<'_>], rows: &mut [Option<PendingRow>]) {
+        let named = rows.iter_mut().flatten().filter_map(|row| {
+            let intent = key::intent(row.position()?, row.origin.data?);
+            Some(((Table::Intent, intent), &mut row.evidence))
+        });
+        let (keys, evidence): (Vec<_>, Vec<_>) = named.unzip();
         if keys.is_empty() {
             return;
         }
-        let keys = keys.into_iter().map(|key| (Table::Intent, key)).collect();
         let intents =
             self.read_from_all(sets, &Read::Get(keys), |answer| Some(answer.into_values())).await;
-        for (at, intent) in intents.values().flat_map(|values| at.iter().zip(values)) {
-            let intent = intent.as_ref().and_then(|it| table::decode(Table::Intent, it).ok());
-            if let (Some(IntentRow::Dropped), Some(row)) = (intent, &mut rows[*at]) {
-                row.is_complete = false;
-            }
+        for (at, evidence) in evidence.into_iter().enumerate() {
+            let intents = intents.values().filter_map(|values| values.get(at)?.as_ref());
+            let mut intents = intents.flat_map(|it| table::decode::<IntentRow>(Table::Intent, it));
+            evidence.is_dropped = intents.any(|it| it == IntentRow::Dropped).into();
         }
     }
 
@@ -219,29 +190,21 @@ impl HandOver<'_> {
         table: Table,
         first_ops: &[Op],
         rows: &[Option<PendingRow>],
-        answers: &BTreeMap<NodeId, Testimony>,
+        answers: &Answers,
     ) -> BTreeSet<(NodeId, usize)> {
         let mut has = BTreeSet::new();
         let mut calls = Vec::new();
-        for (node, Testimony { values, .. }) in answers {
+        for (node, testimony) in &answers.by_holder {
             let mut batch = Batch::new(self.cx.now().wall, first_ops.to_vec());
             let mut sent = Vec::new();
-            for (at, (row, theirs)) in rows.iter().zip(values).enumerate() {
+            for (at, (row, theirs)) in rows.iter().zip(&testimony.values).enumerate() {
                 let Some(row) = row else { continue };
-                match row.decide_send(table, theirs.as_ref()) {
-                    SendDecision::AlreadyThere => {
-                        has.insert((*node, at));
-                    }
-                    SendDecision::Send(guard, op) => {
-                        batch.guards.extend(guard);
-                        let data = row.position().zip(row.data);
-                        let wanted = data.map(|(position, data)| Guard::Wanted { position, data });
-                        batch.guards.extend(wanted);
-                        batch.ops.push(op);
-                        batch.ops.extend(row.plan_version_row(table));
-                        sent.push(at);
-                    }
-                    SendDecision::Never => {}
+                if HolderRow::compare(table, &row.value, testimony, at) == HolderRow::SameOrLater {
+                    has.insert((*node, at));
+                } else if decide_before_sending(&row.evidence) == Some(Answer::Spread)
+                    && row.add_to_batch(&mut batch, theirs.as_ref())
+                {
+                    sent.push(at);
                 }
             }
             if !sent.is_empty() {
@@ -269,6 +232,7 @@ impl HandOver<'_> {
         &self,
         table: Table,
         rows: &[(Vec<u8>, Stored)],
+        answers: &Answers,
         progress: &mut HandOverProgress,
     ) -> Result<Vec<Option<PendingRow>>, PeerError> {
         let keys: Vec<RowKey> = rows.iter().map(|(key, _)| RowKey::from(key.clone())).collect();
@@ -276,12 +240,12 @@ impl HandOver<'_> {
         let found = quorum::read_local(self.cx, Read::Compare(question)).await?;
         let found = found.into_compared().into_rows().unwrap_or_default();
         let mut full_rows = Vec::with_capacity(rows.len());
-        for ((key, _), row) in rows.iter().zip(found) {
-            let Some((value, inline)) = row else {
+        for (at, ((key, _), row)) in rows.iter().zip(found).enumerate() {
+            let Some(row) = row else {
                 full_rows.push(None);
                 continue;
             };
-            let row = self.classify_row(table, key, (value, inline), progress.has_kept_rows);
+            let row = self.examine_row(table, (key, row), answers, at, progress.has_kept_rows);
             if let Err(error) = &row {
                 log::error!("cannot hand over a row, keeping it: {error}");
                 progress.waiting += 1;
@@ -291,28 +255,45 @@ impl HandOver<'_> {
         Ok(full_rows)
     }
 
-    fn classify_row(
+    /// Collects the evidence that needs no further read. `at` is the row's index in the answers.
+    fn examine_row(
         &self,
         table: Table,
-        key: &[u8],
-        (value, inline): FullRow,
-        partial: bool,
+        (key, (value, inline)): (&[u8], FullRow),
+        answers: &Answers,
+        at: usize,
+        follows_doubt: bool,
     ) -> Result<PendingRow, PeerError> {
         let is_young = |made: Timestamp| judge::is_young(self.cx, made);
-        let RowOrigin { written, data, completion } = parse_origin(table, key, &value)?;
-        let is_row_young = written.is_none_or(is_young);
-        let is_data_young = data.is_none_or(|data| is_young(data.stamp().wall()));
-        Ok(PendingRow {
-            key: key.to_vec(),
-            value: value.into_vec(),
-            inline,
-            may_be_deleted: !self.restore && !is_row_young,
-            is_complete: self.restore || !partial || is_data_young,
-            may_lack_data: !(self.restore || (self.judge.has_skipped_quorum && is_row_young)),
-            is_data_young,
-            written,
-            data,
-            completion,
-        })
+        let value = value.into_vec();
+        let origin = parse_origin(table, key, &value)?;
+        let is_tombstone = tombstone::is_tombstone(table, &value).unwrap_or(false);
+        let evidence = Evidence {
+            state: if is_tombstone { RowState::Tombstone } else { RowState::Live },
+            is_young: origin.written.is_none_or(is_young),
+            has_skipped_quorum: self.judge.has_skipped_quorum,
+            follows_doubt,
+            is_data_young: origin.data.is_none_or(|data| is_young(data.stamp().wall())),
+            ..self.compare_with_holders(table, &value, answers, at)
+        };
+        let mut row = PendingRow { key: key.to_vec(), value, inline, origin, evidence };
+        row.evidence.verdict = self.judge_row(self.choose_judge(&row), &row, answers);
+        let theirs = answers.by_holder.values().filter_map(|it| it.values.get(at)?.as_ref());
+        row.compare_contents(&Vec::from_iter(theirs));
+        Ok(row)
+    }
+
+    fn compare_with_holders(
+        &self,
+        table: Table,
+        value: &[u8],
+        answers: &Answers,
+        at: usize,
+    ) -> Evidence {
+        Evidence {
+            holders_row: HolderRow::compare_all(table, value, answers.by_holder.values(), at),
+            all_answered: answers.are_complete,
+            ..Evidence::new(Occasion::HandOver(self.purpose), table)
+        }
     }
 }

@@ -6,17 +6,9 @@
 //! After `skip-dead-nodes`, it may not be so: a side that was only cut off has continued to
 //! acknowledge writes.
 //!
-//! *Tombstones.* The present holders collect tombstones without asking this node. So a row that all
-//! of them lack either never reached them, or was deleted. A young one never reached them, and is
-//! sent to them. An older one is not sent, because that might revive a deleted object. The
-//! [judge](crate::returning::judge) decides whether it goes, or is [held
-//! back](crate::returning::held_rows).
-//!
-//! *Unreferenced data.* Where a holder has an earlier row at the same key, nothing was deleted, and
-//! even an old row is sent. But then its data must be there. If no holder's row names old data, the
-//! write was not acknowledged by a write quorum of the holders. They may have dropped the data, and
-//! forgotten that they did. The same applies to parts that are only in another completion of an
-//! upload, however young.
+//! The present holders collect tombstones without asking this node. So a row that all of them lack
+//! either never reached them, or was deleted. The [table of decisions](crate::returning::decision)
+//! says what becomes of each such row.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +37,7 @@ use crate::{
     facts::offload_progress::{HandOverProgress, ResumePoint},
     gc::own_drops::forget_drops,
     pacing::{TimeSlice, rest_after_page},
-    returning::{judge::Judge, old_drops::remove_dropped_lists},
+    returning::{evidence::Purpose, judge::Judge, old_drops::remove_dropped_lists},
 };
 
 /// Partitions whose fingerprints are compared at a time: a question of 1 KiB, an answer of 2 KiB.
@@ -61,9 +53,7 @@ pub(super) struct HandOver<'a> {
     pub cx: &'a Cx,
     pub slice: TimeSlice,
     pub judge: Judge,
-    /// Whether the operator has published the held rows: they go to the other nodes, deleted or
-    /// not, and so does all data.
-    pub restore: bool,
+    pub purpose: Purpose,
     /// The beginning of an earlier pass over all rows, which held none back, or only discarded
     /// ones. The holders then had each remaining row, or a later one. So a row that they lack now
     /// was deleted, and needs no second question.

@@ -18,6 +18,8 @@ use crate::{
         received::{is_deleted_as_lost, read_received_time},
     },
     returning::{
+        decision::{Answer, decide_before_sending},
+        evidence::{Evidence, HidingCause, Occasion},
         held_rows,
         judge::Judge,
         visibility::{Fate, examine_rows},
@@ -74,10 +76,15 @@ impl HandOver<'_> {
             let was_replaced_knowingly = finding.successor.is_some_and(|successor| {
                 row.stamp().wall() < received && !is_deleted_as_lost(row, &successor)
             });
-            match finding.fate {
-                Fate::Blocked(_) if !was_replaced_knowingly => blocked.push((*row_key, value)),
-                Fate::ReturnsRenamed if !self.restore => renamed.push((*row_key, value)),
-                Fate::Returns | Fate::ReturnsRenamed | Fate::Present | Fate::Blocked(_) => {}
+            let mut evidence = Evidence::new(Occasion::HandOver(self.purpose), table);
+            evidence.hiding_cause = match finding.fate {
+                Fate::Blocked(_) if !was_replaced_knowingly => Some(HidingCause::Blocked),
+                Fate::ReturnsRenamed => Some(HidingCause::Renamed),
+                Fate::Returns | Fate::Present | Fate::Blocked(_) => None,
+            };
+            if decide_before_sending(&evidence) == Some(Answer::Hold) {
+                let is_blocked = evidence.hiding_cause == Some(HidingCause::Blocked);
+                if is_blocked { &mut blocked } else { &mut renamed }.push((*row_key, value));
             }
         }
         // A second try meets rows that are held already, so the stored count decides.

@@ -23,7 +23,8 @@ use mews_store::{
 
 use super::hand_over::{HandOver, ROWS_PER_BATCH};
 use crate::{
-    facts::offload_progress::HandOverProgress, pacing::rest_after_page, rows::parse_position,
+    facts::offload_progress::HandOverProgress, pacing::rest_after_page,
+    returning::evidence::Purpose, rows::parse_position,
 };
 
 /// The key of a page of a manifest, and the completion that an object expects there.
@@ -115,9 +116,7 @@ impl HandOver<'_> {
         for (row_key, value) in owners {
             named.add_owner(table, parse_position(table, row_key)?, value);
         }
-        // Named rows go to the holders regardless of their age, like those that the operator has
-        // restored.
-        let sender = HandOver { restore: true, ..*self };
+        let sender = HandOver { purpose: Purpose::NamedData, ..*self };
         sender.send_lists(sets, named.lists, progress).await?;
         for pages in Vec::from_iter(named.pages).chunks(ROWS_PER_BATCH) {
             sender.send_manifest_pages(sets, pages, progress).await?;

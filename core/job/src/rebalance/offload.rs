@@ -42,7 +42,7 @@ use crate::{
     gc::blocks::holders::release_page,
     outcome::wait_or_fail,
     pacing::{TimeSlice, rest_after_page},
-    returning::{held_rows, judge::Judge},
+    returning::{evidence::Purpose, held_rows, judge::Judge},
     rows::{commit_local, commit_quorum},
 };
 
@@ -181,7 +181,8 @@ async fn compare_rows(cx: &Cx, slice: TimeSlice, row: &mut OffloadRow) -> Result
     let judge = Judge::load(cx).await?;
     let received = find_received_time(cx, judge, row).await?;
     let OffloadRow { restore, judged_since, .. } = *row;
-    let hand_over = HandOver { cx, slice, judge, restore, judged_since, received };
+    let purpose = if restore { Purpose::Publication } else { Purpose::Offload };
+    let hand_over = HandOver { cx, slice, judge, purpose, judged_since, received };
     hand_over.run(&mut row.hand_over).await
 }
 

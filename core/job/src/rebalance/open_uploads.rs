@@ -25,7 +25,11 @@ use super::hand_over::HandOver;
 use crate::{
     facts::offload_progress::HandOverProgress,
     pacing::rest_after_page,
-    returning::held_rows,
+    returning::{
+        decision::{Answer, decide_before_sending},
+        evidence::{Evidence, Occasion, Purpose},
+        held_rows,
+    },
     rows::{malformed_key, parse_position},
 };
 
@@ -37,9 +41,9 @@ impl HandOver<'_> {
         uploads: &Rows,
         progress: &mut HandOverProgress,
     ) -> Result<(), PeerError> {
-        // A restoration has sent all parts. After a row that waits, the next attempt comes here
+        // A publication has sent all parts. After a row that waits, the next attempt comes here
         // again.
-        if self.restore || progress.waiting > 0 {
+        if self.purpose == Purpose::Publication || progress.waiting > 0 {
             return Ok(());
         }
         let table = Table::Upload;
@@ -80,17 +84,22 @@ impl HandOver<'_> {
                 continue;
             }
             let part: PartRow = table::decode(table, value)?;
-            // An interrupted attempt may have sent the part to too few holders.
-            if theirs.is_some() || has_all_references(self.cx, position, &part).await? {
+            let mut evidence = Evidence::new(Occasion::HandOver(Purpose::NamedData), table);
+            // An interrupted attempt may have checked the part, and sent it to too few holders.
+            if theirs.is_none() {
+                let is_whole = has_all_references(self.cx, position, &part).await?;
+                evidence.has_all_references = is_whole.into();
+            }
+            if decide_before_sending(&evidence) == Some(Answer::Hold) {
+                doubtful.push((&row_key[..], &encoded[..]));
+            } else {
                 lists.insert((position, part.data));
                 whole.push((row_key.clone(), value.clone()));
-            } else {
-                doubtful.push((&row_key[..], &encoded[..]));
             }
         }
         held_rows::hold_back(self.cx, table, &doubtful).await?;
         progress.held = progress.held.max(doubtful.len() as u64);
-        let sender = HandOver { restore: true, ..*self };
+        let sender = HandOver { purpose: Purpose::NamedData, ..*self };
         sender.send_lists(sets, lists, progress).await?;
         if progress.waiting > 0 {
             // No part may arrive before its list.

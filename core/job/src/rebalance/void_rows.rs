@@ -16,7 +16,11 @@ use mews_store::{
 };
 
 use super::hand_over::{HandOver, has_write_quorum};
-use crate::returning::pending_row::{HolderFacts, PendingRow, VoidCause};
+use crate::returning::{
+    decision::{Answer, decide_after_sending, may_be_deleted},
+    evidence::VoidCause,
+    pending_row::PendingRow,
+};
 
 impl HandOver<'_> {
     /// The intents that make the holders discard the parts of completed uploads. Such an intent may
@@ -41,32 +45,35 @@ impl HandOver<'_> {
         Ok(ops)
     }
 
-    /// Sets [`HolderFacts::void_cause`] for the rows that would wait for anti-entropy in vain.
-    pub(super) async fn mark_void(
+    /// Asks about the old rows that wait for anti-entropy, which may be in vain.
+    pub(super) async fn ask_if_void(
         &self,
         table: Table,
         sets: &[Replicas<'_>],
-        rows: &[Option<PendingRow>],
-        facts: &mut [HolderFacts],
+        rows: &mut [Option<PendingRow>],
     ) {
         if !matches!(table, Table::Part | Table::Manifest | Table::BlockList) {
             return;
         }
-        let waiting = rows.iter().zip(facts).filter_map(|(row, holders)| {
-            let row = row.as_ref().filter(|row| row.awaits_anti_entropy(*holders))?;
-            Some(((Table::Intent, key::intent_of(&row.key)?.to_vec()), holders))
-        });
-        let (keys, facts): (Vec<_>, Vec<_>) = waiting.unzip();
+        let waiting =
+            rows.iter_mut().flatten().filter_map(|PendingRow { key, evidence, .. }| {
+                let awaits_anti_entropy = evidence.all_answered
+                    && may_be_deleted(evidence)
+                    && decide_after_sending(evidence) == Answer::Wait;
+                let intent = key::intent_of(key).filter(|_| awaits_anti_entropy)?;
+                Some(((Table::Intent, intent.to_vec()), evidence))
+            });
+        let (keys, evidence): (Vec<_>, Vec<_>) = waiting.unzip();
         if keys.is_empty() {
             return;
         }
         let question = Read::Get(keys);
         let intents = self.read_from_all(sets, &question, |it| Some(it.into_values())).await;
-        for (at, holders) in facts.into_iter().enumerate() {
+        for (at, evidence) in evidence.into_iter().enumerate() {
             let find_cause =
                 |node: &NodeId| find_void_cause(table, intents.get(node)?.get(at)?.as_ref()?);
             if has_write_quorum(sets, |node| find_cause(node).is_some()) {
-                holders.void_cause = intents.keys().filter_map(find_cause).max();
+                evidence.void_cause = intents.keys().filter_map(find_cause).max();
             }
         }
     }

@@ -69,6 +69,8 @@ pub(crate) struct Judge {
     pub has_foreign_rows: bool,
     /// Whether a write quorum was skipped since this node last had no rows to hand over.
     pub has_skipped_quorum: bool,
+    /// See [`origin::may_have_written_alone`]. Only a recovery can find that out.
+    pub may_have_written_alone: bool,
     /// See [`witness::read_compared_time`].
     compared: Timestamp,
 }
@@ -79,6 +81,7 @@ impl Judge {
         Ok(Self {
             has_foreign_rows: origin::has_foreign_rows(cx).await?,
             has_skipped_quorum: cx.view().ring.forced_version() > clean_version,
+            may_have_written_alone: false,
             compared: witness::read_compared_time(cx).await?,
         })
     }
@@ -89,6 +92,7 @@ impl Judge {
         Self {
             has_foreign_rows: false,
             has_skipped_quorum: false,
+            may_have_written_alone: false,
             compared: self.compared.max(since),
         }
     }
@@ -108,6 +112,7 @@ impl Judge {
         });
         let was_on_quorum = !self.has_foreign_rows
             && !self.has_skipped_quorum
+            && !self.may_have_written_alone
             && view.config.consistency != Consistency::Dangerous;
         if was_on_quorum && witnesses.count() >= replicas.sync_quorum() {
             Verdict::Deleted

@@ -5,26 +5,14 @@
 //! collection. Such a database may contain objects that were deleted long ago. Other nodes do not
 //! fetch rows of a recovering node. At the end of its recovery, it removes what was deleted.
 //!
-//! The [judge] decides about each old row that none of its other holders has, nor a later one at
-//! its key. Among [foreign](origin) rows, it also decides about the young ones.
+//! This pass finds each old row that a peer lacks, and among [foreign](origin) rows also the young
+//! ones. It asks the other holders about them, and carries out the
+//! [answer](crate::returning::decision).
 //!
 //! The others may have an earlier row at the key: that of the last acknowledged write, or its
 //! tombstone. This node had it too, or would have fetched it, but the later row replaced it here.
 //! So it fetches theirs before it vouches. Otherwise, the others would fetch a row whose data they
 //! have dropped, and lose the acknowledged one.
-//!
-//! References to blocks are removed only if no holder lists their data either, so that no remaining
-//! object loses its blocks.
-//!
-//! An object or upload that is in doubt is [held back](held_rows) for the operator.
-//!
-//! The judge knows only the history of this database, but recovering nodes fetch each other's rows.
-//! After such a fetch, an object is also held back if another holder holds it back, or does not
-//! answer and may yet do so. Removing the object would drop its data on that holder too.
-//!
-//! Only a replica that reads rely on keeps and spreads a row that too few others have reported
-//! missing. It may be one of those that have acknowledged it. With
-//! `consistency_mode = "dangerous"`, it may have done so alone.
 
 use std::collections::BTreeMap;
 
@@ -49,9 +37,8 @@ use mews_store::{
     table::{
         self,
         block::BlockRefRow,
-        key, merge,
+        key,
         object::{Content, ObjectRow},
-        queue::QueueItem,
         upload::UploadRow,
     },
 };
@@ -68,9 +55,11 @@ use crate::{
     },
     pacing::{rest_after_page, run_concurrently},
     returning::{
+        decision::{Answer, decide_after_sending},
+        evidence::{Evidence, Finding, HolderRow, Occasion, Reports, Role},
         held_rows,
-        judge::{self, Judge, Testimony, Verdict},
-        origin,
+        judge::{self, Judge, Testimony},
+        origin, plan_part_cleanup,
     },
     row_origin,
     rows::{commit_local, remove_op},
@@ -87,15 +76,12 @@ const CONCURRENT_CHECKS: usize = 16;
 /// Bytes of rows per check, some 50,000 rows. Each check waits as long as writes may be in flight.
 const SUSPECT_BYTES_MAX: usize = 16 << 20;
 
-/// Suspect rows, sorted by the responses of the other holders.
-#[derive(Default)]
-struct SuspectVerdicts<'s> {
-    /// Deleted, or never acknowledged.
-    deleted: Vec<&'s SuspectRow>,
-    /// The keys of the rows that leave their table, at which other holders have earlier ones.
-    earlier: BTreeMap<NodeId, Vec<RowKey>>,
-    /// Deleted, or the only copies.
-    doubtful: Vec<&'s SuspectRow>,
+/// A suspect row, after the other holders have answered.
+struct ExaminedRow<'s> {
+    row: &'s SuspectRow,
+    evidence: Evidence,
+    /// The holders that have an earlier row at its key.
+    earlier: Vec<NodeId>,
 }
 
 /// A row that another holder lacks.
@@ -111,16 +97,6 @@ impl SuspectRow {
         size_of::<Self>() + self.key.len() + self.value.len()
     }
 
-    /// Whether a holder has neither this row nor a later one, but `theirs`.
-    fn is_unknown_to(&self, theirs: Option<&Stored>) -> bool {
-        let Some(theirs) = theirs else { return true };
-        let Stored::Sound(theirs) = theirs else { return false };
-        // In the other tables, all rows at a key are of one write.
-        matches!(self.range.0, Table::Object | Table::Part | Table::Manifest)
-            && merge::merge_encoded(self.range.0, theirs.clone(), self.value.clone())
-                .is_ok_and(|merged| merged != *theirs)
-    }
-
     /// Removes the row. If this node is its holder, also queues the cleanup of what it refers to.
     fn removal_ops(&self, view: &View, now: Timestamp) -> Vec<Op> {
         let table = self.range.0;
@@ -128,12 +104,9 @@ impl SuspectRow {
         if !view.ring.holds(view.node, self.range.1) {
             return vec![Op::Forget { table, key }];
         }
-        match key::parse_key_and_id(&key).filter(|_| table == Table::Upload) {
-            // The upload was aborted or completed: its object may exist.
-            Some((_, upload)) => {
-                let job = QueueItem::TidyUpload { position: self.range.1, upload };
-                vec![Op::Forget { table, key }, Op::Enqueue { due: now, job }]
-            }
+        match plan_part_cleanup(table, &key, now) {
+            // A plain removal would drop the parts, but the upload's object may exist.
+            Some(cleanup) => vec![Op::Forget { table, key }, cleanup],
             None => vec![remove_op(table, key)],
         }
     }
@@ -149,7 +122,7 @@ impl SyncRun<'_> {
     ) -> Result<bool, PeerError> {
         let may_have_written_alone = origin::may_have_written_alone(self.cx).await?;
         let mut judge = Judge::load(self.cx).await?;
-        judge.has_skipped_quorum |= may_have_written_alone;
+        judge.may_have_written_alone = may_have_written_alone;
         let mut all = true;
         let mut by_peer: BTreeMap<NodeId, Vec<PositionRange>> = BTreeMap::new();
         for (first, last) in partitions {
@@ -262,21 +235,30 @@ impl SyncRun<'_> {
             suspects.chunk_by(|a, b| a.range == b.range).flat_map(|rows| rows.chunks(PAGE_ROWS))
         {
             let Some((table, ..)) = chunk.first().map(|row| row.range) else { continue };
-            let SuspectVerdicts { mut deleted, earlier, doubtful } =
-                self.judge_rows(judge, chunk).await?;
-            if table == Table::BlockRef {
-                deleted = self.filter_unlisted(deleted).await;
+            let mut deleted = Vec::new();
+            let mut doubtful = Vec::new();
+            let mut refetched: BTreeMap<NodeId, Vec<RowKey>> = BTreeMap::new();
+            for ExaminedRow { row, evidence, earlier } in self.examine_rows(judge, chunk).await? {
+                match decide_after_sending(&evidence) {
+                    Answer::Spread | Answer::Leave(_) => continue,
+                    Answer::Wait => return Err(SyncError::Peer(PeerError::Unreachable)),
+                    Answer::Hold => doubtful.push((&row.key[..], &row.value[..])),
+                    Answer::Forget => deleted.push(row),
+                }
+                if evidence.occasion != Occasion::Recovery(Role::FormerHolder) {
+                    for node in earlier {
+                        refetched.entry(node).or_default().push(row.key.clone().into());
+                    }
+                }
             }
             removed += deleted.len();
             let kind = PageKind::at(self.cx.view().node, "remove deleted rows");
             for page in split_into_pages(self.cx, kind, &deleted) {
                 self.remove_rows(page).await?;
             }
-            let doubtful: Vec<_> =
-                doubtful.iter().map(|row| (&row.key[..], &row.value[..])).collect();
             held_rows::hold_back(self.cx, table, &doubtful).await?;
             held += doubtful.len();
-            for (node, keys) in earlier {
+            for (node, keys) in refetched {
                 self.fetch_rows(node, table, keys, 1).await?;
             }
         }
@@ -293,14 +275,13 @@ impl SyncRun<'_> {
     }
 
     /// Asks the other holders about rows of one position.
-    async fn judge_rows<'s>(
+    async fn examine_rows<'s>(
         &self,
         judge: Judge,
         rows: &'s [SuspectRow],
-    ) -> Result<SuspectVerdicts<'s>, SyncError> {
-        let mut judged = SuspectVerdicts::default();
+    ) -> Result<Vec<ExaminedRow<'s>>, SyncError> {
         let Some((table, position, _)) = rows.first().map(|row| row.range) else {
-            return Ok(judged);
+            return Ok(Vec::new());
         };
         let ring = &self.cx.view().ring;
         // One read, because a row moves between its table and the held rows.
@@ -324,96 +305,79 @@ impl SyncRun<'_> {
             };
             answers.insert(node, Testimony::from_answer(answer));
         }
-        let holds = ring.holds(self.cx.view().node, position);
-        let may_drop_fetched_data =
-            holds && table == Table::Object && origin::UNJUDGED_ROWS.exists(self.cx).await?;
-        let is_dangerous = self.cx.view().config.consistency == Consistency::Dangerous;
-        let replicas = ring.replicas(position);
-        let reports = answers.keys().filter(|node| replicas.nodes.contains(node)).count();
-        let may_hold_back = matches!(table, Table::Object | Table::Upload)
-            && if replicas.nodes.contains(&self.cx.view().node) {
-                !is_dangerous && reports >= replicas.sync_quorum()
-            } else {
-                reports > 0
-            };
+        let responders: Vec<NodeId> = answers.keys().copied().collect();
+        let shared = describe_position(self.cx.view(), judge, table, position, &responders);
+        let may_be_fetched = shared.occasion != Occasion::Recovery(Role::FormerHolder)
+            && table == Table::Object
+            && origin::UNJUDGED_ROWS.exists(self.cx).await?;
+        let mut examined = Vec::new();
         for (at, row) in rows.iter().enumerate() {
-            let is_unknown = answers.values().all(|answer| {
-                answer.values.get(at).is_some_and(|theirs| row.is_unknown_to(theirs.as_ref()))
-            });
-            let earlier =
-                answers.iter().filter(|(_, it)| it.values.get(at).is_some_and(Option::is_some));
-            let earlier: Vec<NodeId> = earlier.map(|(node, _)| *node).collect();
-            // A holder removes parts and manifests with their object or upload, unless a peer has
-            // an earlier row.
-            let is_alone =
-                !holds || !matches!(table, Table::Part | Table::Manifest) || !earlier.is_empty();
-            if !is_unknown || !is_alone {
+            let mut evidence = Evidence {
+                is_young: judge::is_young(self.cx, row.written),
+                holders_row: HolderRow::compare_all(table, &row.value, answers.values(), at),
+                verdict: judge.judge_missing_row(self.cx.view(), position, row.written, &answers),
+                ..shared
+            };
+            if may_be_fetched {
+                let lacks_held_row = |it: &Testimony| it.values.get(rows.len() + at) == Some(&None);
+                evidence.is_held_elsewhere = match answers.values().all(lacks_held_row) {
+                    true if answers.len() < other_holders => Finding::Unanswered,
+                    is_held_nowhere => (!is_held_nowhere).into(),
+                };
+            }
+            if table == Table::Object && decide_after_sending(&evidence) == Answer::Wait {
+                let is_pending = is_pending_marker(self.cx, &row.key, &row.value, &responders);
+                evidence.is_pending_marker = is_pending.await?.into();
+            }
+            let has_earlier = |node: &&NodeId| {
+                HolderRow::compare(table, &row.value, &answers[node], at) == HolderRow::Earlier
+            };
+            let earlier = responders.iter().filter(has_earlier).copied().collect();
+            examined.push(ExaminedRow { row, evidence, earlier });
+        }
+        if table == Table::BlockRef {
+            self.ask_if_listed(&mut examined).await;
+        }
+        Ok(examined)
+    }
+
+    async fn ask_if_listed(&self, references: &mut [ExaminedRow<'_>]) {
+        let mut checks = Vec::new();
+        for ExaminedRow { row, evidence, .. } in references {
+            if decide_after_sending(evidence) != Answer::Wait {
                 continue;
             }
-            if judge.judge_missing_row(self.cx.view(), position, row.written, &answers)
-                == Verdict::Deleted
-            {
-                let others: Vec<NodeId> = answers.keys().copied().collect();
-                if table == Table::Object
-                    && is_pending_marker(self.cx, &row.key, &row.value, &others).await?
-                {
-                    continue;
-                }
-                let lacks_held_row = |answer: &Testimony| {
-                    answer.values.get(rows.len() + at).is_some_and(Option::is_none)
-                };
-                let may_be_held_elsewhere =
-                    answers.len() < other_holders || !answers.values().all(lacks_held_row);
-                if may_drop_fetched_data && may_be_held_elsewhere {
-                    judged.doubtful.push(row);
-                } else {
-                    judged.deleted.push(row);
-                }
-                for node in earlier.into_iter().filter(|_| holds) {
-                    judged.earlier.entry(node).or_default().push(row.key.clone().into());
-                }
-            } else if may_hold_back && earlier.is_empty() {
-                judged.doubtful.push(row);
-            }
-        }
-        Ok(judged)
-    }
-
-    /// The references whose data no holder lists.
-    async fn filter_unlisted<'s>(&self, rows: Vec<&'s SuspectRow>) -> Vec<&'s SuspectRow> {
-        let mut checks = Vec::new();
-        for row in rows {
             checks.push(async move {
-                let is_gone = self.is_unlisted(row).await.inspect_err(|error| {
-                    log::debug!(
-                        "sync: keeping a reference whose data may still be in use: {error}"
-                    );
+                evidence.is_listed = self.find_list(row).await.unwrap_or_else(|error| {
+                    log::debug!("sync: keeping a reference whose data may be in use: {error}");
+                    Finding::Unanswered
                 });
-                Ok::<_, !>((is_gone == Ok(true)).then_some(row))
+                Ok::<_, !>(())
             });
         }
-        let Ok(unlisted) = run_concurrently(CONCURRENT_CHECKS, checks).await;
-        unlisted.into_iter().flatten().collect()
+        let Ok(_) = run_concurrently(CONCURRENT_CHECKS, checks).await;
     }
 
-    async fn is_unlisted(&self, row: &SuspectRow) -> Result<bool, PeerError> {
+    /// Unlike a hand-over, this also asks former holders and counts an unfinished write, because a
+    /// "no" removes the reference at once.
+    async fn find_list(&self, row: &SuspectRow) -> Result<Finding, PeerError> {
         let cx = self.cx;
         let view = self.cx.view();
         let reference = table::decode(Table::BlockRef, &row.value)?;
         let (BlockRefRow::Live { owner: Some(owner) }, Some((_, data))) =
             (reference, key::parse_block_ref(&row.key))
         else {
-            return Ok(false);
+            return Ok(Finding::Unanswered);
         };
         let list = Pager::local(cx, Table::BlockList, key::data_range(owner, data));
         if view.ring.holds(view.node, owner) && list.has_rows().await? {
             // This node lists the data, and the reference is removed with it.
-            return Ok(false);
+            return Ok(Finding::Yes);
         }
         let mut holders = view.ring.possible_holders(owner);
         holders.retain(|node| *node != view.node);
         let data = DataRef { cx, position: owner, id: data };
-        Ok(read_remains(data, &holders).await? == DataRemains::Nothing)
+        Ok((read_remains(data, &holders).await? != DataRemains::Nothing).into())
     }
 
     /// Removes rows, unless they were written again.
@@ -435,6 +399,34 @@ impl SyncRun<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// The evidence that all rows of a position share, after these other holders have answered.
+fn describe_position(
+    view: &View,
+    judge: Judge,
+    table: Table,
+    position: Position,
+    responders: &[NodeId],
+) -> Evidence {
+    let replicas = view.ring.replicas(position);
+    let role = if replicas.nodes.contains(&view.node) {
+        Role::Replica
+    } else if view.ring.holds(view.node, position) {
+        Role::Holder
+    } else {
+        Role::FormerHolder
+    };
+    Evidence {
+        has_foreign_rows: judge.has_foreign_rows,
+        is_dangerous: view.config.consistency == Consistency::Dangerous,
+        reports: match responders.iter().filter(|node| replicas.nodes.contains(node)).count() {
+            0 => Reports::None,
+            count if count < replicas.sync_quorum() => Reports::Some,
+            _ => Reports::ReadQuorum,
+        },
+        ..Evidence::new(Occasion::Recovery(role), table)
     }
 }
 
