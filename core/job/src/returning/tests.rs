@@ -1,7 +1,5 @@
 //! Checks the table of decisions on every combination of evidence.
 
-mod former;
-
 use mews_store::{Table, digest::SHARDED_TABLES};
 
 use super::{
