@@ -26,7 +26,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     Ok(duration)
 }
 
-/// The beginning of a time that lacks its last parts.
+/// Parses the start of a period. An incomplete time, such as a date alone, means its first moment.
 ///
 /// A time in the future causes only a warning, because the node's clock decides.
 pub fn parse_since(text: &str) -> Result<Timestamp, String> {

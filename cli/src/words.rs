@@ -41,7 +41,8 @@ pub fn parse_args(program: &str, given: Vec<String>) -> Result<TopLevel, EarlyEx
     if let Some(word) = &path.unknown_command {
         return Err(EarlyExit::from(unknown_command_error(program, &path, word)));
     }
-    // Only the given words tell `--prefix=--diff` from `--prefix --diff`.
+    // This check needs the words as they were given, because `split_assignments` makes
+    // `--prefix=--diff` look like `--prefix --diff`.
     check_values(&given, path.command.flags, top.flags)?;
     for (name, at) in path.names.iter().zip(&path.positions) {
         words[*at] = (*name).to_owned();

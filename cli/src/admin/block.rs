@@ -120,7 +120,7 @@ fn describe_purge(client: &Client, body: &api::PurgeRequest) -> Result<String, F
     let json = match find::call_nodes(client, call::PreviewPurgeBlocks, "self", body) {
         Ok(json) => json,
         Err(failure) if failure.has_code(api::ErrorCode::BlockNotLost) => return Err(failure),
-        // The token may lack this call.
+        // The token may lack the scope for the preview, so the question is asked without the list.
         Err(reason) => {
             terminal::print_warning(&format!("cannot list the objects: {reason}"));
             return Ok(format!(

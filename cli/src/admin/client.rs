@@ -396,7 +396,8 @@ impl Client {
     }
 }
 
-/// Whether a failure may hide a change without saying so: that of a proxy, or a garbled success.
+/// Whether a failed call may have changed something, although its response does not say so. That
+/// holds for the error of a proxy, and for a success with a garbled body.
 fn is_outcome_open(response: &HttpResponse) -> bool {
     let is_refusal = match response.status {
         // Without JSON, it comes from a full port, or from a proxy that has not reached the node.

@@ -178,7 +178,8 @@ fn describe_export(node: &str, held: &[HeldObject]) -> Option<Page> {
     for (name, restore) in &buckets {
         let name = quote(name);
         let mut target = quote(restore.target);
-        // A restore finds its target only by a global name.
+        // A restore finds its target only by a global name. A bucket without one therefore gets the
+        // name that it has in the export.
         if BucketId::from_hex(restore.target).is_some() {
             if !restore.is_deleted {
                 page = page.line(format!("  mews bucket alias {target} {name}"));
@@ -213,7 +214,7 @@ fn describe_export(node: &str, held: &[HeldObject]) -> Option<Page> {
 pub fn describe_deletion(client: &Client, nodes: &str) -> String {
     let held = match fetch_held(client, nodes, NAMED_MAX) {
         Ok(held) => held,
-        // The token may lack this call.
+        // The token may lack the scope for the list, so the warning goes without the names.
         Err(reason) => {
             return format!(
                 "This deletes the objects and uploads that the node holds back, which may be the \

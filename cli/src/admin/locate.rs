@@ -98,11 +98,12 @@ fn locate_by_dir(options: AdminOptions) -> Result<UrlAndToken, Failure> {
     let dir = &PathBuf::from(options.select_dir());
     let mut url_variable = read_env("MEWS_ADMIN_URL");
     let mut token_variable = read_env("MEWS_ADMIN_TOKEN");
-    // Together, the variables name a store, and `--dir` names another one. Either variable alone
-    // only completes `--dir`.
+    // Together, the two variables name a store, and `--dir` takes precedence over them. One
+    // variable alone only supplies the URL or the token for the store in `--dir`.
     if options.dir.is_some() && url_variable.is_some() && token_variable.is_some() {
         url_variable = None;
-        // A node that takes its own token from the variable, as in a container, has no file.
+        // The token's variable is ignored only if `--dir` has a token file. A node that takes its
+        // own token from that variable, as in a container, has no such file.
         token_variable.take_if(|_| mews_local::may_exist(find_token_file(dir)));
     }
     let token = options.token.or(token_variable);

@@ -124,7 +124,8 @@ pub fn run_node(client: &Client, NodeArgs { command }: NodeArgs) -> Result<Outpu
         return run_node_command(client, command);
     }
     if matches!(command, NodeCommand::Ban(_)) {
-        // Its advice needs the IDs, so only an error gets names here.
+        // The advice after a ban has a command that needs the IDs of the nodes, so IDs are replaced
+        // by names only in an error.
         let output = run_node_command(client, command);
         return output.map_err(|failure| failure.map_reason(|reason| client.name_nodes(reason)));
     }

@@ -171,7 +171,8 @@ fn assess_removal(status: &GetClusterStatusResponse, id: &str, name: &str) -> Wa
         return WaitStatus::Failed(format!("{name} was put to use again; keep it running"));
     }
     let down = list_down_nodes(status);
-    // The return of a node decides whether it still needs the relay.
+    // While a problem concerns a node that is down, the wait goes on: only after its return is it
+    // known whether that node still needs the removed one as a relay.
     let awaits_node = list_causes(status)
         .any(|it| it.problem.subject.node.iter().any(|node| down.contains(node)));
     if node.is_needed_as_relay && !awaits_node {

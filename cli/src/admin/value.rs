@@ -8,8 +8,8 @@ use serde_json::{Map, Value};
 use super::Failure;
 pub use crate::times::parse_duration;
 
-/// Converts an answer, whose daemon may be of another release.
-/// For parts of answers. A whole one has its type: see [`Json`](super::Json).
+/// Converts a part of an answer, which may come from a daemon of another release. For a whole
+/// answer, use [`Json`](super::Json), which knows its type.
 pub(super) fn parse_answer<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
     api::read_answer(answer)
         .map_err(|error| Failure::Failed(format!("invalid answer of the Admin API: {error}")))

@@ -163,7 +163,8 @@ fn confirm_fewer_snapshots(client: &Client, args: &WorkerSet, kept: u32) -> Resu
             let present = json.parse()?;
             let mut values = present.success.values().flat_map(BTreeMap::values);
             let is_enough = |value: &String| value.parse().is_ok_and(|before: u32| before <= kept);
-            // A node that is down may keep more, and adopts the value later.
+            // The question is skipped only if all nodes have answered. A node that is down may keep
+            // more snapshots, and would remove them when it adopts the value.
             if present.error.is_empty() && values.all(is_enough) {
                 return Ok(());
             }

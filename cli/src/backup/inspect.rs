@@ -53,8 +53,9 @@ pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
     Ok(Output::with_page(json, page).with_failure(failure))
 }
 
-/// Prints the end of a run, so that `--at` selects that run by the text. A time without a fraction
-/// means the end of its second, so it gets one if the next run has ended within the same second.
+/// Formats the end of a run so that `--at` with this text selects that run. `--at` takes a time
+/// without a fraction for the end of its second. The text therefore includes the fraction if the
+/// next run has ended within the same second.
 pub fn format_run_end(end: Timestamp, next_end: Option<Timestamp>) -> String {
     let exact = date::to_iso8601(end);
     let rounded = format_time(&exact);

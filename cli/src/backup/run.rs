@@ -160,7 +160,8 @@ impl<'a> Backup<'a> {
         folder: &mut Folder,
         reports: &[api::BackupResp],
     ) -> Result<(), Failure> {
-        // The reports are from before the folder was locked, so another run may have ended since.
+        // The reports were fetched before the folder was locked. If another run has ended since,
+        // they look like a rollback, so a fresh list must confirm it.
         if folder.is_ahead_of(reports)
             && folder.is_ahead_of(&cluster::fetch_list(&self.client, call::ListBackups, &[])?)
         {

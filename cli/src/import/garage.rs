@@ -77,7 +77,8 @@ pub fn read_source(args: Garage, options: &TransferOptions) -> Result<Inventory,
     let mut names = Vec::new();
     let (answers, failures) = fetch_readable(&client, |bucket| {
         names.extend(bucket.aliases.clone());
-        // Only the details tell which of its local aliases names a bucket.
+        // A bucket without a global alias is always fetched, because only its details tell which of
+        // its local aliases names it.
         bucket.aliases.is_empty() || options.selects_bucket(bucket)
     })?;
     let mut inventory = answers.to_inventory(&store);
@@ -126,10 +127,11 @@ fn is_garage(info: &Value) -> bool {
 }
 
 /// Unless the `answers` come from Mews, takes the permission to create buckets from all keys. In
-/// Garage, a key's new bucket gets a local alias. In Mews, it gets a global one, which is also the
-/// host name of its website.
+/// Garage, a key's new bucket gets only a local alias. In Mews, it gets a global alias, which is
+/// also the host name of its website, so the key could serve a site under any unused name.
 pub fn withhold_bucket_creation(inventory: &mut Inventory, answers: &AdminResponses) {
-    // A store may have no bucket. Only Mews has quotas for keys.
+    // The store may have no bucket by which to recognise it, so its keys are examined, too: only
+    // Mews has quotas for keys.
     let is_mews = answers.buckets.iter().any(|info| !is_garage(info))
         || answers.keys.iter().any(|key| key["quotas"].is_object());
     if !is_mews {

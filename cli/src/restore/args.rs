@@ -155,14 +155,17 @@ impl RestoreArgs {
         command
     }
 
-    /// Which objects of each bucket the restore copies. `only_missing` is that of the options.
+    /// Which objects of each bucket the restore copies. `only_missing` is set if it copies only the
+    /// keys of which the cluster has no version.
     pub fn to_scope(&self, only_missing: bool) -> RestoreScope {
-        // A pattern without a slash or a wildcard can only exclude a whole bucket.
+        // A pattern without a slash or a wildcard can only exclude a whole bucket, so it does not
+        // narrow the scope within a restored one.
         let mut parts: Vec<String> = self.exclude.iter().map(|it| expand_folder(it)).collect();
         parts.retain(|pattern| pattern.contains(['/', '*', '?']));
         parts.sort();
         parts.extend(self.prefix.iter().map(|prefix| format!("--prefix {prefix}")));
-        // Another bucket, such as that of held objects, completes no restore of the target.
+        // `--to` narrows the scope, too. Copying another bucket into the target, such as that of
+        // held objects, must not count as finishing an interrupted restore of the target itself.
         parts.extend(self.to.iter().map(|name| format!("--to {name}")));
         if only_missing {
             parts.push("only missing".to_owned());

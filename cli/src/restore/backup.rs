@@ -180,7 +180,8 @@ impl RunReader<'_> {
         let cluster_id = self.folder.find_cluster_id(&self.run.record);
         for run in read_earlier_runs(self.folder, self.run.record.number)?.flatten() {
             let same = run.buckets.iter().find(|other| other.folder == state.folder);
-            // Another store has other creators, such as its first key for `default`.
+            // The search ends at a run of another store, because a different creator proves nothing
+            // there. For example, each store creates `default` with its own first key.
             let Some(same) = same.filter(|_| self.folder.find_cluster_id(&run) == cluster_id)
             else {
                 break;
@@ -257,7 +258,8 @@ impl RunReader<'_> {
             ));
             return false;
         }
-        // Another store has other creators, such as its first key for `default`. `--lost` only
+        // A different creator is suspicious only within one store: each store creates `default`
+        // with its own first key, for example. `--lost` needs no check either, because it only
         // heals contents that the bucket has had.
         let is_same_store =
             backup.as_ref().is_some_and(|it| it.cluster_id == self.store.cluster_id);
@@ -372,7 +374,8 @@ fn select_states<'a>(
 
 /// Converts the state of a bucket in the backup into the form that a transfer works with.
 fn convert_state(state: &BucketState) -> InventoryBucket {
-    // An export or a stored backup may have recorded the marks of a restore.
+    // The backup may have recorded the aliases that mark an unfinished restore. They are removed,
+    // so that the restored bucket does not get them as names.
     let mut record = state.bucket.clone();
     strip_marks(&mut record);
     // Each field is named, so a restore cannot overlook a new one.

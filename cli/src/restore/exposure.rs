@@ -80,7 +80,8 @@ pub fn is_stranger(
     let key = &creator.access_key_id;
     let may_use =
         |bucket: &InventoryBucket| bucket.find_grant(key).is_some_and(Grant::has_permissions);
-    // A restore gives its new bucket the original's creator, who may have been locked out by then.
+    // A restore gives its new bucket the original's creator, even if that key had lost its
+    // permissions on the original. Such a key has none on `existing` either, and is no stranger.
     let is_set_by_restore =
         original.creator.as_ref().is_some_and(|it| it.access_key_id == *key) && !may_use(existing);
     !may_use(original) && !is_set_by_restore

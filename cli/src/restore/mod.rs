@@ -44,7 +44,7 @@ use crate::{
 pub enum FixStep {
     /// `mews restore DIR --lost`.
     Unreadable,
-    /// The same, if `Missing` follows.
+    /// Like `Unreadable`, if the step `Missing` follows.
     UnreadableBeforeMissing,
     /// Like `--objects-only`, but only for keys of which the cluster has no version at all.
     Missing,

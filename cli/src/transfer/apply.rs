@@ -111,7 +111,8 @@ pub fn apply_plan(
     let filled = fill_buckets(session, ready, &progress, &mut applier, &mut summary);
     applier.apply_each(session.plan.changes.iter().filter(|change| is_last_change(change)));
     for mut bucket in filled {
-        // A missing bucket has no mark, so only the marks of the others keep it in the backup.
+        // A bucket whose creation has failed cannot carry a mark. The other buckets therefore keep
+        // theirs, because a backup keeps a missing bucket only while some restore is unfinished.
         bucket.has_all_objects &= !lacks_bucket;
         if let Err(failure) = finish_bucket(session, &bucket, &marked, &mut summary) {
             let name = session.name_bucket(bucket.position);
@@ -296,7 +297,8 @@ fn fill_buckets(
             let change = Change::Quotas { bucket: name.clone(), max_size, max_objects };
             applier.apply_each([change].iter());
         };
-        // Outdated copies still count, and the source itself may be above its quota.
+        // The quota could stop the copy: outdated copies still count against it, and the source
+        // itself may be above its quota.
         if bucket.lifts_quota {
             set_quotas((None, None));
         }

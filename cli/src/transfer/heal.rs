@@ -174,7 +174,8 @@ fn plan_searches(session: &Session<'_>) -> Vec<api::LostListRequest> {
     let mut others = session.target.buckets.iter().filter(|it| !prefixes.contains_key(&*it.id));
     // The search of the whole cluster reads many small buckets with far fewer round trips.
     let selects_all = prefixes.len() > 1 && !others.any(InventoryBucket::may_have_objects);
-    // Such a restore fails if any other bucket has lost objects.
+    // `--lost` without a selection must fail if any bucket has lost objects, even one that the
+    // backup lacks. So it searches the whole cluster, too.
     let must_heal_all = session.source.purpose == Purpose::HealLost { is_selection: false };
     if (selects_all || must_heal_all) && prefixes.values().all(|prefix| prefix.is_empty()) {
         return vec![api::LostListRequest::default()];
@@ -267,7 +268,8 @@ fn try_walk_lost(
 ) -> Result<Tally, String> {
     let existing = session.find_target_bucket(position).ok_or("the cluster lacks the bucket")?;
     let target = session.cluster.bucket(&existing.id);
-    // Only a rewrite depends on the settings, which the restore may have changed by then.
+    // The restore may have changed the bucket's settings since the preview. Only a rewrite depends
+    // on them, so only that step reads them again.
     let features = match step {
         HealStep::Find | HealStep::Refill => find_features(&existing.settings),
         HealStep::Rewrite => find_features(&session.read_settings(&existing.id)?),

@@ -8,7 +8,8 @@ use super::{
 };
 use crate::failure::Failure;
 
-/// `surveys` has the comparison of each bucket of the source. That of a refused bucket is removed.
+/// Updates the plan and the `surveys`, which have the comparison of each bucket of the source. If
+/// `--delete` is unsafe in a bucket, its survey is removed, so that the import skips it.
 pub fn revise_import(
     session: &mut Session<'_>,
     surveys: &mut [Option<BucketSurvey>],
@@ -26,8 +27,8 @@ pub fn revise_import(
             // Without complete listings, any object may be from a client.
             None => bucket.has_client_writes = has_objects,
         }
-        // A refused bucket gets no copies either. With those of a wrong source, it would have
-        // objects in common, and a repetition of the command would delete all others.
+        // A refused bucket gets no copies either. After a copy from a wrong source, both would have
+        // objects in common, and a repeated command would delete all other objects.
         if objects.tally.deleted.count > 0
             && let Some(reason) = find_refusal(bucket, objects.census.as_ref())
         {

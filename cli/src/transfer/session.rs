@@ -71,7 +71,8 @@ impl<'a> Session<'a> {
     ) -> Result<Self, Failure> {
         select_buckets(&mut source, &target, &options);
         fetch_secrets(client, &source, &mut target)?;
-        // A token need not have the scope for the status. Both answers are safe without it.
+        // The token may lack the scope for the status. The defaults are then safe: the cluster may
+        // have an encryption key, and no policy is trusted to limit a website.
         let status = client.call(call::GetClusterStatus, &[]).map_or_default(Value::from);
         let can_encrypt = has_encryption_key(&status);
         target.limits_websites =
@@ -131,7 +132,8 @@ impl<'a> Session<'a> {
     }
 
     /// Whether an import lifts the quota of the cluster's bucket while it copies. It does so only
-    /// if the bucket is to have the source's quota afterwards, which a repetition could set again.
+    /// if the bucket is to have the source's quota afterwards. After an interruption, a repeated
+    /// import can set that quota again, whereas any other one would be lost.
     pub(super) fn lifts_quota(&self, position: usize) -> bool {
         let present = self.find_target_bucket(position).map_or_default(InventoryBucket::quotas);
         !self.source.purpose.is_restore()

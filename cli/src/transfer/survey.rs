@@ -49,7 +49,8 @@ pub fn survey_buckets(session: &mut Session<'_>) -> Result<Vec<Option<BucketSurv
 /// Compares one bucket again, because the plan for it has changed.
 pub fn repeat_survey(session: &mut Session<'_>, position: usize) -> Result<BucketSurvey, Failure> {
     let target = open_contents(session, position)?;
-    // The first surveys may have used up the memory for differing keys.
+    // This survey remembers no differing keys, because the first surveys may have used up the
+    // memory for them.
     survey_bucket(session, position, target, &Progress::new("compared ", None), &Cell::new(0))
 }
 

@@ -21,19 +21,19 @@ use crate::{admin::bucket::format_grant, page::Page};
 #[serde(rename_all = "camelCase")]
 pub struct Drift {
     bucket: String,
-    /// Of a grant or a local alias.
+    /// The access key of a grant or of a local alias. `None` for a global alias.
     access_key_id: Option<String>,
     /// `None` for a grant.
     alias: Option<String>,
     description: String,
-    /// Removes it.
+    /// The command that removes the grant or the alias.
     command: String,
 }
 
 /// An existing bucket. The file may describe it under several of its names.
 struct DeclaredBucket<'a> {
     info: &'a GetBucketInfoResponse,
-    /// By their names in the file. There is at least one.
+    /// The file's entries for this bucket, each with its name. There is at least one.
     entries: Vec<(&'a String, &'a DesiredBucket)>,
     current: &'a CurrentState,
 }
@@ -101,7 +101,8 @@ impl DeclaredBucket<'_> {
             return Vec::new();
         }
         let mut aliases = Vec::from_iter(self.info.global_aliases.iter().map(String::as_str));
-        // Without its marks, a backup would take the gaps of an unfinished restore for deletions.
+        // The aliases that mark an unfinished restore are no drift. If the user removed them, a
+        // backup would take the objects that are not restored yet for deleted.
         let marks = mark::list_marks(&self.info.id, &aliases, false);
         aliases.retain(|alias| !marks.contains(alias));
         for (name, desired) in &self.entries {

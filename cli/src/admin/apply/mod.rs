@@ -236,7 +236,8 @@ fn read_buckets(
 ) -> Result<BTreeMap<String, GetBucketInfoResponse>, Failure> {
     let is_wanted = |name: &String| wanted.buckets.contains_key(name);
     let mut found = BTreeMap::new();
-    // The token may lack this call. Other failures repeat below.
+    // After any failure, the buckets are read one by one, because the token may lack the scope for
+    // the list. A failure with another cause recurs there, and is reported.
     if wanted.buckets.len() >= BULK_READ_MIN_BUCKETS
         && let Ok(infos) = client.get_bucket_infos()
     {

@@ -11,7 +11,8 @@ use mews_base::shell::quote;
 use super::{file::DesiredState, plan::CurrentState};
 use crate::admin::{Client, change::read_secret};
 
-/// A reason for an exit code of 1 for each such key. `dir` is the base of relative paths.
+/// Returns an error message for each imported key whose secret differs from its file, or cannot be
+/// compared. `dir` is the base of relative paths.
 pub fn find_differences(
     client: &Client,
     wanted: &DesiredState,

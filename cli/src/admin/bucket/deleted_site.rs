@@ -7,11 +7,11 @@ use serde_json::json;
 use super::{show::display_name, site};
 use crate::{page::Page, terminal};
 
-/// Linux refuses an argument of 128 KiB.
+/// A longer document is passed through a pipe, because Linux refuses an argument of 128 KiB.
 const ARGUMENT_BYTES_MAX: usize = 100_000;
 
 pub(super) struct DeletedSite {
-    /// Names and values.
+    /// The rows of a table, each with the name and the value of a setting.
     settings: Vec<Vec<String>>,
     pub(super) restore_command: String,
 }
@@ -43,7 +43,8 @@ fn format_plain_command(
     bucket: &GetBucketInfoResponse,
     config: &GetBucketInfoWebsiteResponse,
 ) -> Option<String> {
-    // The bucket's owner chooses these names, and `--error none` means no document.
+    // The bucket's owner may have given a document any name. The command cannot take a name that
+    // needs quotes or looks like an option, nor `none`, which means no error document.
     let is_plain = |key: &String| quote(key) == *key && !key.starts_with('-') && key != "none";
     if !config.routing_rules.is_empty()
         || config.redirect_all_requests_to.is_some()

@@ -36,8 +36,9 @@ pub fn edit_bucket(
     edit_json(client, calls, id, |bucket| Ok(json!(change(&bucket.parse()?)?)))
 }
 
-/// `change` maps the answer of the first call to the body of the second. Access keys have no
-/// revision.
+/// Reads a bucket or an access key with the first call, and updates it with the second, whose body
+/// `change` derives from the answer. If another client changes the bucket in between, the edit is
+/// repeated. Access keys have no revision, so such a conflict goes unnoticed for them.
 pub fn edit_json<G: TypedCall<Body = NoBody>, U: TypedCall>(
     client: &Client,
     _: (G, U),

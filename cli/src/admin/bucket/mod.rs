@@ -72,7 +72,8 @@ fn list_buckets(client: &Client) -> Result<Output, Failure> {
     let json = client.get_all(call::ListBuckets, LIST_PAGE_SIZE)?;
     let buckets = json.parse()?;
     let mut json = Value::from(json);
-    // The sizes need another scope and more nodes than the names.
+    // The sizes need another scope and more nodes than the names, so the buckets are listed even if
+    // their sizes are unavailable.
     let infos = client.get_bucket_infos();
     let infos: Vec<GetBucketInfoResponse> = match infos {
         Ok(infos) => infos.parse()?,
@@ -287,7 +288,8 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
         }
         let error = args.error.clone().map(|key| (key != "none").then_some(key));
         let documents = args.allow.then(|| merge_documents(before, args.index.clone(), error));
-        // An attempt can take effect and still be repeated, and the next one finds no website.
+        // An attempt can take effect and still be repeated. The repetition then finds no website,
+        // and must not overwrite the settings that the earlier attempt has seen.
         if before.website_config.is_some() {
             rules_before = site::list_rules(before).len();
             deleted = DeletedSite::of(before).filter(|_| args.deny);

@@ -74,7 +74,8 @@ fn close_public_access(client: &Client, wanted: &str) -> Result<Output, Failure>
     Ok(Output::with_page(json, page))
 }
 
-/// The change of one public setting. The node's text for the setting describes the open state.
+/// Says how one public setting was closed. The node's own text for the setting does not fit here,
+/// because it describes the access that was open.
 fn describe_closing(before: &GetBucketInfoResponse, setting: &str) -> String {
     match setting {
         "prefixes" => format!("Removed public read access to {}.", describe_prefixes(before)),

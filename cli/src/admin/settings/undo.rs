@@ -99,7 +99,8 @@ pub(super) fn set_undo(
     let mut page = Page::new();
     if !answers.success.is_empty() {
         let nodes = join_ids(&answers.success);
-        // With `--yes`, no plan has named the problem.
+        // With `--yes`, no question has warned that this change ends a pause of the expiry, so the
+        // result says it.
         if let (Ok(Some(pause)), true) = (&pause, yes) {
             page = page.line(format!("{pause} This change ends that protection on {nodes}."));
         }

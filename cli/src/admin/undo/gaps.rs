@@ -15,7 +15,8 @@ pub(super) fn describe_gaps(
     UndoFact::describe_gaps(new).iter().map(|fact| format_parts(&fact.parts, now)).collect()
 }
 
-/// A reason for an exit code of 1: the undo cannot name the objects that no trash has.
+/// The error message if the records of deletions have a gap, which makes the command exit with 1.
+/// The undo cannot name the objects that no trash has recorded, so the user must check the bucket.
 pub(super) fn find_harmful_gap(sums: &UndoSums) -> Option<&'static str> {
     if sums.gaps.iter().any(|gap| gap.kind == UndoGapKind::RowsEvicted) {
         return Some(

@@ -8,10 +8,12 @@ use super::advice::format_undo;
 const ADVICE: &str = "If you suspect ransomware, open the objects below and run the first command \
                       whose object is damaged, which also reverts later edits and deletions:";
 
-/// The commands are aligned behind labels up to this length. One long key must not move them all.
+/// The commands are aligned in a column behind their labels. A label above this length is ignored
+/// for that, so that one long key does not push all commands to the right.
 const LABEL_WIDTH_MAX: usize = 50;
 
-/// The line of the menu, whose source, the history, has no overwrites.
+/// Tells how to find overwritten objects. The menu of deletions needs this line, because it is
+/// built from the history, which does not record overwrites.
 pub(super) fn advise_on_overwrites(bucket: &str, prefix: Option<&str>) -> String {
     let prefix = prefix.map_or_default(|it| format!(" --prefix {}", shell::quote(it)));
     format!(
@@ -20,7 +22,8 @@ pub(super) fn advise_on_overwrites(bucket: &str, prefix: Option<&str>) -> String
     )
 }
 
-/// The part of a plan. A dry run lists all hours, and also says if there are none.
+/// The lines of a plan about the overwrites that stay, with a command for each selected hour. A dry
+/// run lists all hours with overwrites, and also says if there are none.
 pub(super) fn describe_planned(
     plan: &UndoSums,
     request: &UndoRequest,
@@ -43,7 +46,8 @@ pub(super) fn describe_planned(
     }
 }
 
-/// The total after the work. `request` is that of the plan.
+/// The lines about the overwrites that remain after the undo has run. `request` is the request of
+/// the plan.
 pub(super) fn describe_remaining(
     work: &UndoSums,
     plan: &UndoSums,
@@ -53,8 +57,9 @@ pub(super) fn describe_remaining(
         return Vec::new();
     }
     let sentence = work.describe_kept_overwrites(false);
-    // In a bucket that the work has created, the plan's commands could replace nothing. And the
-    // plan has not counted the objects that waited for the question about access.
+    // The commands that the plan has printed are outdated in two cases, and are then printed anew.
+    // If the undo has created the bucket, they could replace nothing in it. If objects waited for
+    // the question about access, the plan has not counted those.
     let are_commands_outdated = plan.target.id.is_none() || plan.exposed > 0;
     if !are_commands_outdated && !plan.kept_overwrites.list_hours().is_empty() {
         return vec![format!("{sentence}; see the commands above.")];
@@ -64,8 +69,9 @@ pub(super) fn describe_remaining(
     lines
 }
 
-/// With a recent time, the name of a recreated bucket means the new one, which has no past. An
-/// empty plan must therefore not pass for proof that the objects are sound.
+/// Says that the plan has found no overwrites, which does not prove that the objects are sound. If
+/// an undo has recreated the bucket, its name and a recent `--since` select the new bucket, which
+/// has no earlier versions. An empty plan therefore tells how to select the old one.
 fn describe_absence(plan: &UndoSums) -> Vec<String> {
     let mut lines = vec![format!("{}.", plan.describe_kept_overwrites(true))];
     let changes = plan.deleted.objects + plan.overwritten.objects + plan.deleted_earlier;

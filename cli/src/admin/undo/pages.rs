@@ -1,4 +1,5 @@
-//! Reads the pages of an undo, and prints their exceptions.
+//! Reads the pages of an undo, and prints the objects that it omits, or that may have been deleted
+//! after `--until`.
 
 use std::{
     thread,

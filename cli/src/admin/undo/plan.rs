@@ -63,7 +63,8 @@ fn format_fact(fact: &UndoFact, plan: &UndoSums, request: &UndoRequest) -> Vec<S
 fn advise_on_fact(kind: UndoFactKind, plan: &UndoSums, request: &UndoRequest) -> Option<String> {
     let contents = name_contents_at_start(request);
     let advice = match kind {
-        // Each object has its own time.
+        // With `--as-deleted`, each object returns as of its own deletion, so the advice names no
+        // time.
         UndoFactKind::OverwrittenKept if request.as_deleted => {
             "Add --overwrite to restore the earlier contents."
         }
@@ -124,7 +125,8 @@ pub(super) fn describe_no_work(plan: &UndoSums) -> &'static str {
     }
 }
 
-/// Never "the original contents": an attack may have begun before the period.
+/// Names the restored contents by their time. They are never called "the original contents",
+/// because an attack may have begun before the period.
 pub(super) fn name_contents_at_start(request: &UndoRequest) -> String {
     format!("contents as of {}", format_time(&request.since))
 }

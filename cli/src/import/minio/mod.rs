@@ -98,8 +98,8 @@ pub fn read_source(args: Minio, options: &TransferOptions) -> Result<Inventory, 
     Ok(inventory)
 }
 
-/// Compares listings in each bucket in which the import's `key` may do everything. For any other
-/// key, MinIO may leave tags out of a listing without saying so.
+/// Lets the import take metadata and tags from the listings of each bucket in which its `key` may
+/// do everything. For any other key, MinIO may leave tags out of a listing without saying so.
 fn enable_metadata_listings(inventory: &mut Inventory, key: &str) {
     // The IAM export has all users except root.
     let is_root = inventory.keys.iter().all(|each| each.id != key);

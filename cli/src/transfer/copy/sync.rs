@@ -209,7 +209,8 @@ async fn append_versions(
     // Each write is conditional on the ETag of the key's current object; `None` if it has none.
     let current = target.last().filter(|current| !current.listed.is_marker);
     let mut current_etag = current.map(|current| current.listed.etag.clone());
-    // If the last version failed, an older one would stay current, and might be public.
+    // The backup's file of the newest version is checked before any version is copied. If only that
+    // copy failed, an older version would stay current, and might be public.
     if let (SyncMode::Copy, [_, .., last]) = (worker.mode, &missing[..]) {
         check_backup_file(&mut worker.copier.source, key, last).await?;
     }
@@ -366,7 +367,8 @@ async fn sync_copy(
         plan = plan_updates(&wanted, &copy.attributes, true);
     } else if pair.source_features.has_attributes && !source.lacks_attributes {
         let mut wanted = source.attributes.clone();
-        // As in a restore, a wider ACL then depends on consent alone, and not on `--overwrite`.
+        // If clients have written to the bucket, a wider ACL depends on consent alone, and not on
+        // `--overwrite`, as in a restore.
         let needs_consent = pair.has_client_writes && widens_acl(&wanted, &copy.attributes);
         if needs_consent {
             wanted.acl = copy.attributes.acl;

@@ -76,7 +76,8 @@ fn count_deletions(worker: &mut KeyWorker<'_>, key: &str, versions: &[VersionInf
         if worker.mode == SyncMode::Preview {
             worker.record_finding(|tally| tally.deleted.add(key));
         } else {
-            // The deletions precede the copy, so this one has failed, or was not in the preview.
+            // The deletions precede the copy. If the copy still finds this version, its deletion
+            // has failed, or was not in the preview.
             worker.record_finding(|tally| tally.orphaned.add(key));
         }
     }
@@ -90,7 +91,8 @@ fn count_deletions(worker: &mut KeyWorker<'_>, key: &str, versions: &[VersionInf
     }
 }
 
-/// Deletes the versions of a key, if the source has deleted it. The copy reports all that stays.
+/// Deletes the versions of a key, if the source has deleted it. The versions that stay are not
+/// reported here, because the copy that follows reports them.
 pub async fn delete_unlisted_key(
     worker: &mut KeyWorker<'_>,
     listed: &KeyVersions,
@@ -114,7 +116,8 @@ async fn delete_version(
 ) -> Result<(), CopyError> {
     let query = select_version("", version.id.as_deref());
     let mut request = S3Request::object("DELETE", key).query(query);
-    // Without versioning, a client's write would have the same ID, `null`.
+    // The ETag is a condition, because the ID alone could delete a client's new write: without
+    // versioning, each write has the ID `null`.
     if !version.is_marker {
         request = request.header("if-match", format!("\"{}\"", version.etag));
     }

@@ -38,8 +38,8 @@ use crate::{
 /// differences do not fit is compared again.
 pub const CACHED_VERSIONS_MAX: usize = 100_000;
 
-/// For [`CACHED_VERSIONS_MAX`], a version that carries all its metadata counts this many times.
-/// Only the versions in an ordinary listing of S3 do not.
+/// A version that carries all its metadata takes more memory, so it counts this many times towards
+/// [`CACHED_VERSIONS_MAX`]. A version from an ordinary listing of S3 counts once.
 const RECORD_WEIGHT: usize = 10;
 
 /// How a walk has ended.

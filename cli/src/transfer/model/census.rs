@@ -8,7 +8,7 @@ pub struct KeyCount {
     pub time: String,
 }
 
-/// It covers excluded keys, too.
+/// The facts about all keys of a bucket, including those that `--exclude` leaves out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Census {
     /// The number of keys in the source's listing, also of those that have only delete markers.

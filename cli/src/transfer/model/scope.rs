@@ -10,10 +10,11 @@ const CHOSEN_RUN_SUFFIX: &str = "-at";
 
 #[derive(Clone, Debug)]
 pub struct RestoreScope {
-    /// [`WHOLE`], or a hash of the selection. The hash has only two digits, because the record of
-    /// a bucket keeps each alias that it has ever had.
+    /// [`WHOLE`], or a hash of the selection. The hash has only two digits, which bounds the number
+    /// of different marks: the record of a bucket keeps each alias that it has ever had.
     part: String,
-    /// Whether the restore has `--at`. The last run may lack the objects of the chosen one.
+    /// Whether the restore has `--at`. A restore without it does not finish such a one, because the
+    /// last run may lack the objects of the chosen run.
     has_chosen_run: bool,
 }
 

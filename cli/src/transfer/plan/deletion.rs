@@ -11,10 +11,12 @@ pub fn find_refusal(bucket: &InventoryBucket, census: Option<&Census>) -> Option
     if bucket.unknown_settings.contains(&VERSIONING) {
         Some("its versioning at the source is unknown".to_owned())
     } else if let Some(key) = &census.client_write {
-        // After the cutover, the old store expires objects, or its owner empties it.
+        // A client's write shows that the cutover has happened. The old store may since have
+        // expired objects, or been emptied by its owner, and the cluster must not follow that.
         Some(format!("a client has written to it in the cluster ({key})"))
     } else if !census.has_common_object {
-        // The mark of an import does not name its source.
+        // The mark of an import does not name its source, so only a common object shows that the
+        // copies came from this one.
         Some("it has no object in common with the source, which may be emptied or wrong".to_owned())
     } else {
         None
@@ -32,7 +34,8 @@ pub fn select_deletions(versions: &[VersionInfo]) -> (Vec<&VersionInfo>, Vec<&Ve
     let has_lock = versions.iter().any(is_locked);
     let may_delete = |version: &&VersionInfo| {
         let is_current = versions.last().is_some_and(|last| last.listed.id == version.listed.id);
-        // A client's write could replace a null marker, whose deletion has no ETag as a condition.
+        // A delete marker with the ID `null` stays. It has no ETag that could be a condition, so
+        // its deletion could hit an object that a client has just written under that ID.
         let is_null_marker =
             version.listed.is_marker && version.listed.id.as_deref() == Some("null");
         let must_stay = is_locked(version) || is_null_marker || (has_lock && is_current);

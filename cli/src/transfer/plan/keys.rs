@@ -42,7 +42,8 @@ fn judge_key(key: &InventoryKey, existing: Option<&InventoryKey>) -> KeyVerdict 
     if key.is_withheld {
         return KeyVerdict::Withheld;
     }
-    // The cluster has accepted this key already. A restore may not even have read its secret.
+    // The credentials of an existing key are not checked: the cluster has accepted them already,
+    // and a restore may not even have read the secret.
     if existing.is_some() {
         return KeyVerdict::Transfer;
     }

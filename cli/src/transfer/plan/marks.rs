@@ -43,8 +43,9 @@ pub fn plan_removal(
             Some(_) | None => {}
         }
     }
-    // Failed objects do not keep the creation mark, whose privileges must not outlast a restore
-    // from a damaged backup. Their copy mark keeps up the warning.
+    // The creation mark is removed even if objects have failed. It lets a restore treat the bucket
+    // as its own unfinished work, and with a damaged backup it would stay for ever. The copy mark
+    // remains in that case, and keeps up the warning.
     let has_creation_mark = before.contains(&creation_mark) || added.contains(&creation_mark);
     if has_creation_mark && !removal.leaves_other_restore {
         removal.finished.insert(0, creation_mark);

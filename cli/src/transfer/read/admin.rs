@@ -57,7 +57,8 @@ pub fn fetch_readable(
     let keys = client.send_for_pages(Call::ListKeys, LIST_PAGE_SIZE)?;
     let keys = fetch_all("key", as_list(&keys), Call::GetKeyInfo, &[("showSecretKey", "true")])?;
     let mut buckets = as_list(&client.send_for_pages(Call::ListBuckets, LIST_PAGE_SIZE)?).to_vec();
-    // Garage spends tens of milliseconds on the token of each request.
+    // Only the wanted buckets are fetched, because Garage spends tens of milliseconds on the token
+    // of each request.
     buckets.retain(|listed| wants_bucket(&parse_listed_bucket(listed)));
     let buckets = fetch_all("bucket", &buckets, Call::GetBucketInfo, &[])?;
     Ok((AdminResponses { keys, buckets }, unreadable))

@@ -57,7 +57,8 @@ pub fn fetch_secrets(
     target: &mut Inventory,
 ) -> Result<(), Failure> {
     for key in &source.keys {
-        // A restore has taken such a key from the cluster, only to give it its permissions.
+        // A restore has taken a key without a secret from the cluster itself, only to give it its
+        // permissions. There are no two secrets to compare.
         if source.purpose.is_restore() && key.secret.is_empty() {
             continue;
         }
