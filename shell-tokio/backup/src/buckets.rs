@@ -81,7 +81,8 @@ pub fn plan_buckets(
     };
     let mut states: Vec<_> = buckets.iter().map(to_state).collect();
     let is_unfinished = |state: &BucketState| options.unfinished.contains(&state.bucket.id);
-    // A renamed bucket has its objects under its former name.
+    // The folders of the previous run count, too, because the backup has the objects of a renamed
+    // bucket under its former name.
     let unfinished = states.iter().chain(&previous).filter(|state| is_unfinished(state));
     let unfinished = unfinished.map(|state| state.folder.clone()).collect();
     for name in selection {
@@ -136,7 +137,8 @@ pub fn plan_buckets(
             plan.objects_left_in_place += old.objects.unwrap_or(0);
             plan.states.push(old);
         } else {
-            // An interrupted run leaves an unknown number of its objects.
+            // The bucket's size is cleared, because an interrupted run marks an unknown number of
+            // its objects as gone.
             plan.vanished.push(BucketState { objects: None, bytes: 0, ..old });
         }
     }
@@ -201,7 +203,7 @@ pub fn retire_buckets(
         return Ok(());
     }
     let mut folders = BTreeSet::from_iter(catalog::list_buckets(run.folder)?);
-    // An empty bucket has no catalog.
+    // An empty bucket has no catalog, but must be retired, too.
     folders.extend(vanished.iter().map(|state| state.folder.clone()));
     folders.retain(|folder| !kept.iter().any(|state| state.folder == *folder));
     for folder in folders {

@@ -307,7 +307,8 @@ impl CatalogReader<'_> {
     }
 
     /// Whether a damaged line may have had a newer version than `entry`, which must come from the
-    /// last call of [`Self::next_key`]. Only a current version has its file outside `.mews`.
+    /// last call of [`Self::next_key`]. An entry whose file is outside `.mews` has no newer
+    /// version, because only current versions are stored there.
     pub fn may_lack_newer_version(&self, entry: &Entry) -> bool {
         self.keys_before_damage.contains(&entry.object.key)
             && entry.content_file().is_some_and(|file| !format::is_in_tree(file))

@@ -49,7 +49,8 @@ use crate::{
 struct Cutoffs {
     /// The oldest run that `--keep` demands.
     by_age: u64,
-    /// For each bucket that needs older runs, as for an open question, the oldest of them.
+    /// For each bucket that needs runs before `by_age`, the oldest run that it needs. A bucket with
+    /// an open question does, for example.
     awaited: BTreeMap<String, u64>,
 }
 
@@ -73,8 +74,8 @@ struct ExpiryFacts {
     is_store_doubtful: bool,
     /// The oldest run that `--keep` demands. `None` if no run is older than `--keep`.
     oldest_by_age: Option<u64>,
-    /// For each bucket that needs older runs, as for an open question, the oldest of them. `None`
-    /// if these buckets are unknown, as when a catalog cannot be read.
+    /// For each bucket that needs older runs, such as one with an open question, the oldest run
+    /// that it needs. `None` if these buckets are unknown, as when a catalog cannot be read.
     awaited: Option<BTreeMap<String, u64>>,
 }
 

@@ -114,8 +114,9 @@ impl Folder {
         Self::open_for_writing(dir, cluster_id, Writer::Backup { adopts })
     }
 
-    /// Like [`Self::open_for_run`], but continues only an export. An export never takes an object
-    /// for deleted, so in a backup, deleted objects would get the bucket's present public access.
+    /// Like [`Self::open_for_run`], but refuses to continue a backup that is no export. An export
+    /// never takes an object for deleted. In a backup, its run would therefore combine deleted
+    /// objects with the bucket's present public access, and a restore could publish them.
     pub fn open_for_export(dir: &Path, cluster_id: &str) -> Result<Self, BackupError> {
         Self::open_for_writing(dir, cluster_id, Writer::Export)
     }

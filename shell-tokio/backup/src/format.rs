@@ -86,7 +86,7 @@ pub struct ReportedSuccess {
     pub name: String,
     /// The `lastSuccess` of the report, by the store's clock.
     pub time: String,
-    /// Whether a run has found the report older.
+    /// Whether a run has found an older `lastSuccess` in the store, which proves a rollback.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rolled_back: bool,
 }
@@ -105,8 +105,8 @@ pub struct Consent {
     /// The bucket to which `turns_over` applies. `None` until a run has copied that bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bucket_id: Option<String>,
-    /// The IDs and further aliases by which answers have named the bucket. A scheduled command goes
-    /// on using them after the bucket's deletion.
+    /// The IDs and further aliases by which answers have named the bucket. They are remembered,
+    /// because a scheduled command goes on using them after the bucket's deletion.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub other_names: BTreeSet<String>,
 }

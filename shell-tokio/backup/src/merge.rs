@@ -73,8 +73,9 @@ pub fn is_rolled_back(old: &[Entry], listed: &[ObjectRecord]) -> bool {
     }
 }
 
-/// The `listed` versions, and below the current one those of the backup whose contents the store
-/// lacks. A rollback may have lost them before a client wrote or deleted the key again.
+/// Returns the `listed` versions, plus the backup's versions whose contents the store lacks, which
+/// go below the current version. A rollback may have lost them before a client wrote or deleted the
+/// key again.
 pub fn add_lost_history(old: &[Entry], listed: &[ObjectRecord]) -> Vec<ObjectRecord> {
     let Some((current, older)) = listed.split_last() else { return Vec::new() };
     // A restored version has a new ID, so the contents are compared.
@@ -84,8 +85,9 @@ pub fn add_lost_history(old: &[Entry], listed: &[ObjectRecord]) -> Vec<ObjectRec
             && !version.delete_marker
             && !contents.contains(&(version.size, &version.etag))
     };
-    // The client has deleted an older version than the lost one. As without versioning, the lost
-    // one stays current, so that a restore brings it back.
+    // If a client has deleted the key after the rollback, it has seen only an older version than
+    // the lost one. As without versioning, the lost version then stays current in the backup, so
+    // that a restore brings it back.
     let saved: HashSet<_> = list_present_versions(old).map(|it| (it.size, &it.etag)).collect();
     if current.delete_marker
         && list_present_versions(old).last().is_some_and(|it| is_lost(&it))

@@ -252,7 +252,8 @@ impl RunReport {
                 format!("Missing or older in these sources, and left as before: {left_in_place}.")
             });
         }
-        // Otherwise, the failure has this advice.
+        // The advice is a line of its own only if the run has failed for another reason, too.
+        // Otherwise, `describe_failure` includes it.
         if let Some(advice) = &self.rollback_advice
             && (self.abort.is_some() || self.omissions.count > 0)
         {

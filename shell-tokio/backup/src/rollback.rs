@@ -61,7 +61,8 @@ pub fn choose_coverage(identity: &mut Identity, reported: Coverage) -> Coverage 
         Coverage::Whole if is_rolled_back(identity) => Coverage::AfterLoss,
         Coverage::Whole | Coverage::Partial => reported,
         Coverage::AfterLoss => {
-            // The store asks the owner about this loss, and that one answer must suffice.
+            // The store knows of this loss, and asks the owner about it. Forget the last success,
+            // so that the backup does not also report a rollback, which would need a second answer.
             identity.last_success = None;
             reported
         }

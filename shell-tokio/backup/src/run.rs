@@ -144,7 +144,8 @@ pub fn run_backup(
     };
     let copied = retire_buckets(&mut run, &states, &mut vanished, &mut report).and_then(|()| {
         if record.buckets.len() > states.len() + vanished.len() {
-            // A restore of a killed run would otherwise create the retired buckets, empty.
+            // Record the run without the retired buckets now. If it is killed during the copy, a
+            // restore of it would otherwise create these buckets, empty.
             record.buckets = join_states(&states, &vanished);
             run.folder.write_run(&record)?;
         }
@@ -155,8 +156,9 @@ pub fn run_backup(
     identity.decrypts = run.decrypts.get() == Some(&true);
 
     if copied.is_ok() {
-        // A restore relies on the run having nothing from after its end. Only the wall clock runs
-        // while a laptop sleeps, and only the monotonic clock is safe from being set back.
+        // A restore relies on the run having nothing from after its end, so the longer of two
+        // durations counts. Only the wall clock runs while a laptop sleeps, and only the monotonic
+        // clock is safe from being set back.
         let elapsed = begun.elapsed().max(begun_by_wall_clock.elapsed().unwrap_or_default());
         record.finished = Some(date::to_iso8601(started.after(elapsed)));
     }

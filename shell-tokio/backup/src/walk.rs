@@ -318,7 +318,9 @@ impl BucketWalk<'_> {
             Coverage::Whole | Coverage::AfterLoss if self.may_be_lost(old, &listed) => {
                 list_present_versions(old).cloned().collect()
             }
-            // The run must not find nothing missing, because nothing else would tell the owner.
+            // A client may have written the key again since the rollback. Its lost versions must
+            // still count as missing, or the run would end the warning about the rollback, and the
+            // owner would never learn of their loss.
             Coverage::AfterLoss if self.report.rollback_advice.is_some() => {
                 add_lost_history(old, &listed)
             }

@@ -96,7 +96,7 @@ impl StoredRules {
                 // Without a known successor, the version was still current in the run before.
                 let last_seen = || self.find_end_time(gone_in_run.saturating_sub(1));
                 let Some(replaced) = replaced.or_else(last_seen) else { return false };
-                // One of the newer versions is the current one.
+                // `newer` includes the current version, but the rule counts only noncurrent ones.
                 (ItemKind::Noncurrent { newer: newer.saturating_sub(1) }, replaced.max(written))
             }
         };

@@ -127,8 +127,8 @@ fn survey_bucket(
     Ok(Some(OpenDeletion { shown, first_run: loss.first_run }))
 }
 
-/// A bucket has one question at a time. The loss of `current` objects comes first, but the runs
-/// with the `purged` versions stay, too.
+/// Chooses the loss to ask about, because a bucket has one question at a time. The loss of
+/// `current` objects takes precedence, but it also keeps the runs that have the `purged` versions.
 fn choose_loss(current: Option<Loss>, purged: Option<Loss>) -> Option<Loss> {
     match (current, purged) {
         (Some(current), Some(purged)) => {

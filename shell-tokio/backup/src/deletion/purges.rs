@@ -19,7 +19,8 @@ pub fn list_content_spans(entries: &[Entry]) -> Vec<Span<'_>> {
     spans.retain(|span| span.entry.content_file().is_some() && span.until != Some(span.from));
     spans.sort_by_key(|span| (span.identify_content(), span.from));
     let mut spans = join_equal_contents(spans);
-    // A key without versions only loses its current content, which the other survey covers.
+    // A key without version IDs can only lose its current content. The survey of current versions
+    // counts that loss, so it is not counted here.
     if entries.iter().any(|entry| entry.object.version_id.is_some()) {
         let mut later_content = None;
         for span in spans.iter_mut().rev() {
@@ -34,7 +35,8 @@ pub fn list_content_spans(entries: &[Entry]) -> Vec<Span<'_>> {
 /// A span for each entry, the newest version first, still without `vanishing`.
 fn list_entry_spans(entries: &[Entry]) -> Vec<Span<'_>> {
     let first_run_of_key = entries.iter().map(|entry| entry.first_run).min();
-    // The catalog has only the entries of each single run in the order of their versions.
+    // The catalog keeps the order of versions only among the entries of one run, so all entries are
+    // sorted by their times.
     let mut by_age = Vec::from_iter(entries);
     by_age.sort_by_key(|entry| &entry.object.modified);
     // For each run that has found a version gone: the versions that are newer than the present one.
