@@ -170,8 +170,9 @@ impl Snapshots {
         *self.refusing_dirs.lock().unwrap_or_else(PoisonError::into_inner) = dirs;
     }
 
-    /// Keeps a snapshot from taking the room that deletions need. The error is not that of a full
-    /// disk, for which the job would purge a share of the whole file system.
+    /// Fails while the disk of `dir` refuses writes, so that a snapshot does not take the room that
+    /// deletions need. The error is deliberately not that of a full disk, because the job would
+    /// then purge deleted data to free a share of the whole file system.
     fn check_not_refusing(&self, dir: &Path) -> io::Result<()> {
         let owner = self.find_data_dir(dir).map_or(disk::parent_dir(dir), PathBuf::as_path);
         let refusing = self.refusing_dirs.lock().unwrap_or_else(PoisonError::into_inner);
@@ -206,7 +207,8 @@ impl Snapshots {
         }
         let mut dirs = self.select_dirs(is_daily).to_vec();
         if is_daily || dirs.iter().all(|dir| self.find_data_dir(dir).is_some()) {
-            // An earlier start may have lacked these disks, or found none of them private.
+            // An earlier start may have put its snapshots beside the database, because it lacked
+            // these disks, or found none of them private.
             dirs.push(self.locate_fallback_dir());
             dirs.dedup();
         }
@@ -290,7 +292,9 @@ impl Snapshots {
                 }
                 Err(error) => {
                     log::warn!("cannot use {} for a snapshot: {error}", dir.display());
-                    // If the file system reports room, only trials may cause a purge.
+                    // `Full` makes the job purge deleted data, so it is returned only if the file
+                    // system reports no room. Under a hidden quota, only failed trial writes may
+                    // cause a purge.
                     let is_full = is_daily
                         && disk::is_full(&error)
                         && measure_spare(disk::parent_dir(dir)).is_ok_and(|bytes| bytes == 0);

@@ -57,7 +57,8 @@ pub struct Writer {
 struct CommitWaiter {
     done: oneshot::Sender<Result<Outcome, PeerError>>,
     block: Option<Box<StoredBlock>>,
-    /// For a background batch: alive until it is abandoned or cancelled.
+    /// For a background batch: alive until its caller abandons or cancels the commit. The writer
+    /// may then remove the batch from its queue.
     interest: Weak<()>,
 }
 

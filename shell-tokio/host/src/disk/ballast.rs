@@ -85,8 +85,9 @@ impl Ballast {
         self.is_waiting.load(Relaxed)
     }
 
-    /// Frees the ballast if the files of a start may not fit. Only a write shows a quota that the
-    /// file system does not report. Call only if no other daemon uses the directory.
+    /// Frees the ballast if the files of a start may not fit. It writes a probe to find that out,
+    /// because the file system may have a quota that it does not report. Call only if no other
+    /// daemon uses the directory.
     pub(crate) fn make_room_for_start(&self) {
         if !mews_local::may_exist(self.folder()) {
             return;
@@ -114,7 +115,7 @@ impl Ballast {
         if self.refusals.is_refusing() {
             return false;
         }
-        // After a crash, the next start finds the probe in this folder.
+        // The probe is in the ballast's folder, so that the next start removes it after a crash.
         let probe = self.folder().join(PROBE_FILE);
         // The probe comes first, so that the ballast cannot take the last room of the start.
         let fits = disk::create_dirs(&self.folder())
@@ -136,7 +137,8 @@ impl Ballast {
             return Ok(0);
         }
         let (space, _) = (self.read_room)(&self.meta)?;
-        // It returns only above the reserve, which the reported space has under a hidden limit.
+        // The ballast is restored only if it fits in addition to the reserve. During a refusal, the
+        // limit is hidden, and the reported space has room for the reserve already.
         let reserve = if self.refusals.is_refusing() { 0 } else { space.reserved_bytes(None) };
         Ok(reserve + count_ballast_bytes(space))
     }
@@ -164,14 +166,16 @@ impl Ballast {
         try_others: impl FnOnce() -> Result<(), DiskError>,
     ) {
         self.refusals.run_trial_if_due(now, || {
-            // A write of the database that the trial crowds out waits here, and is then repeated.
+            // The trial may take the room of a write of the database. That write then waits for
+            // this lock, and is repeated after the trial.
             let changing = self.lock();
             // A trial would compete with the waiting write, which has just been refused anyway.
             if self.is_waiting() {
                 return Err(DiskError::NoSpace);
             }
             self.restore().map_err(disk::to_disk_error)?;
-            // Without a ballast, the reported space is short already, and decides by itself.
+            // If the ballast is still incomplete, the file system itself reports the shortage. The
+            // reserve then limits writes, so this directory needs no trial.
             let is_whole = || self.has_half(DELETION_HALF).map_err(disk::to_disk_error);
             let was_whole = is_whole()?;
             if was_whole {
@@ -231,7 +235,8 @@ impl Ballast {
         self.meta.join(plan::BALLAST_DIR)
     }
 
-    /// The last file of a half is created last, and removed first.
+    /// Whether all files of a half exist. Its last file tells that, because it is created last and
+    /// removed first.
     fn has_half(&self, half: Range<u64>) -> io::Result<bool> {
         self.folder().join((half.end - 1).to_string()).try_exists()
     }
@@ -239,9 +244,10 @@ impl Ballast {
     /// Frees only as much of the ballast as a refused write needs.
     fn retry_with_freed_room(&self, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
         let _changing = self.lock();
-        // First, so that no new data takes the freed room.
+        // Record the refusal before freeing anything, so that no new data takes the freed room.
         self.refusals.record_refusal();
-        // A trial may have ended meanwhile, or another write may have freed a half.
+        // Try once more before freeing anything, because a trial may have ended meanwhile, or
+        // another write may have freed a half.
         let mut written = write();
         if is_refused(&written) && self.has_half(DELETION_HALF)? {
             log::warn!(
@@ -254,7 +260,8 @@ impl Ballast {
             written = write();
         }
         if is_refused(&written) && mews_local::may_exist(self.folder()) {
-            // If the file system reports the shortage, the reserve stops deletions by itself.
+            // Deletions must not use the cleanup's half, which is freed next. If the file system
+            // reports the shortage, the reserve stops them by itself. Otherwise, it is told to.
             let is_hidden = (self.read_room)(&self.meta).is_ok_and(has_plenty_of_room);
             if is_hidden && self.has_half(CLEANUP_HALF)? {
                 log::error!(
@@ -300,7 +307,8 @@ impl Ballast {
     fn restore(&self) -> io::Result<()> {
         let (space, inodes) = (self.read_room)(&self.meta)?;
         if !has_plenty_of_room((space, inodes)) {
-            // The reported space decides about deletions.
+            // The shortage is no longer hidden, so the reserve can decide by the reported space
+            // whether deletions fit.
             self.refusals.set_below_floor(false);
             return Ok(());
         }
@@ -319,7 +327,8 @@ impl Ballast {
         let create = |number: u64| self.create_file(&folder.join(number.to_string()), len);
         let created = half.clone().try_for_each(create);
         if created.is_err() {
-            // A part of a half would keep the last room of the disk from the database.
+            // Remove the files again, because an incomplete half would keep the last room of the
+            // disk from the database.
             self.remove_half(half)?;
         }
         created

@@ -139,13 +139,14 @@ impl DiskMonitor {
             snapshots.close_idle();
         })?;
         let monitor = Arc::clone(&self);
-        // Until the next check, deletions may use up the room that their cleanup needs.
+        // During a refusal, this check runs more often, because deletions may use up the room for
+        // their cleanup until the next one.
         repeat_after("cleanup", move || {
             monitor.check_cleanup();
             choose_pause(monitor.ballast.refusals.is_refusing())
         })?;
-        // Before the node serves: the ballast shows whether a refusal has outlasted the restart,
-        // and the attempt may fill the disk for a moment.
+        // The first check runs before the node serves, because restoring the ballast shows whether
+        // a refusal has outlasted the restart, and may fill the disk for a moment.
         self.check_ballast(clock.now().mono);
         let monitor = Arc::clone(&self);
         repeat_after("ballast", move || {
@@ -252,7 +253,8 @@ impl DiskMonitor {
     fn scan_pages(&self) -> Result<(), Box<dyn Error>> {
         let meta = Path::new(&self.meta);
         let len = measure_allocated(&meta.join(plan::DATABASE))?;
-        // Free pages end no refusal.
+        // During a refusal, free pages are not counted, because the reserve admits no new data
+        // however many there are.
         if !self.ballast.refusals.is_refusing() && self.reserve.is_disk_full()? {
             self.reserve.set_file_usage(len, self.db.used_bytes()?);
         }

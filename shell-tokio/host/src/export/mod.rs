@@ -102,7 +102,8 @@ pub fn run_export(args: &ExportArgs, setups: &[Setup]) -> Result<String, String>
                  taken literally: it needs no bucket name, leading slash or wildcard"
             )));
         }
-        // `mews fix` has printed the restore of held objects, which needs further options.
+        // Held objects get no hint, because their restore needs further options, and `mews fix` has
+        // printed that command.
         if args.at.is_none() || source.has_only_held {
             return Ok(summary);
         }

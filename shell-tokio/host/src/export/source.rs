@@ -35,9 +35,11 @@ pub(super) struct ExportSource<'a> {
     /// Only keys that begin with it are exported.
     prefix: &'a [u8],
     buckets: BTreeMap<BucketId, BucketRow>,
-    /// The held objects, by the IDs of their own buckets in `buckets`.
+    /// The held objects. The export gives them separate buckets, by whose IDs they are found here
+    /// and in `buckets`.
     held: BTreeMap<BucketId, HeldBucket>,
-    /// Only held objects are selected. No other node has them, so no quorum can prove anything.
+    /// Whether only held objects are selected. No other node has them, so the export is then
+    /// complete without a quorum of nodes.
     pub(super) has_only_held: bool,
     keys: BTreeMap<String, AccessKeyRow>,
     has_reported_gap: AtomicBool,

@@ -300,8 +300,8 @@ impl<R: Runtime> TimedStream<R> {
         })
     }
 
-    /// Closes a connection for a newer one. A reset also frees the kernel's buffer: if the response
-    /// is incomplete anyway, or with `discards_unsent`.
+    /// Closes a connection to make room for a newer one. If its response is incomplete anyway, or
+    /// if `discards_unsent` is set, the connection is reset, which also frees the kernel's buffer.
     pub fn close_at_once(self, discards_unsent: bool) {
         let socket = self.stream.socket_fd();
         if (discards_unsent || self.idle.0.writing.load(Ordering::Relaxed))

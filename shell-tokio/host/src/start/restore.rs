@@ -31,7 +31,8 @@ pub(super) fn check_restore(
     is_forced: bool,
 ) -> Result<(Option<RestoredRow>, RestoreKind), StartupError> {
     let origin = read_origin(file).unwrap_or_else(|error| {
-        // A snapshot with one bad page may be the last one. A later step rejects a foreign file.
+        // The restore goes on, because a snapshot with one bad page may be the last one. If the
+        // file is no database of Mews, a later step rejects it.
         log::warn!("cannot tell which cluster {} is from: {error}", file.display());
         None
     });

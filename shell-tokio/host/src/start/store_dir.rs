@@ -120,7 +120,8 @@ impl StoreDir {
             StartupError::explained(diagnose(&setup.metadata_dir, &error).explain(name))
         })?;
         let ballast = Arc::new(Ballast::new(&meta));
-        // Without a lock file, no daemon uses the ballast, and the new file needs room.
+        // Creating the lock file needs room. If that file does not exist, no daemon is running
+        // here, so the ballast may be freed before the lock is taken.
         if !mews_local::may_exist(meta.join(plan::LOCK_FILE)) {
             ballast.make_room_for_start();
         }
