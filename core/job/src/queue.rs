@@ -384,8 +384,8 @@ async fn run_entry(cx: &Cx, job: &mut QueueItem) -> Result<Option<Duration>, Cle
         QueueItem::DropData { position, data, unless: None } => {
             let data = at(position, data);
             let permit = data.request_permit(Deletion::GivenUpData).await?;
-            // A left-out node may have its proof from one side of a fork, while the present holders
-            // need the data.
+            // A left-out node drops no data. Its proof that the data is unused may come from one
+            // side of a fork, while the present holders still need the data.
             if data.needs_drop(permit).await? && !cx.view().is_left_out {
                 data.drop_unreferenced(permit).await?;
             }

@@ -121,16 +121,18 @@ fn is_current(row: &CheckRow, view: &View) -> bool {
     (row.boot, row.dir_changes) == (view.boot, view.dir_changes) && *row != CheckRow::unchecked()
 }
 
-/// Keeps the result or the progress of the last check, if the directories are the same, apart from
-/// unused new ones, and pass the quick check.
+/// Begins a check, which is a full one unless the directories are those of the last check and pass
+/// the quick check. In that case, the result or the progress of the last check still holds. Unused
+/// new directories do not count as a difference.
 async fn begin_check(cx: &Cx, last: CheckRow) -> Result<CheckRow, PeerError> {
     let view = cx.view();
     let dirs = cx.run_chore(BlockChore::IdentifyDirs).await?.into_dirs();
     let known_returns = if last.boot == view.boot { last.dirs.returns } else { 0 };
     let has_returned = dirs.returns != known_returns;
     let is_same = !has_returned && has_same_markers(cx, &last.dirs, &dirs).await?;
-    // The count of returns does not tell which directory was away. And if the same directories
-    // fail the quick check, the cause is unknown, and may have truncated files.
+    // No listing is trusted after a directory has returned, because the count of returns does not
+    // tell which one was away. Nor is one trusted if unchanged directories fail the quick check,
+    // because the unknown cause may have truncated files.
     let listable = if has_returned || (is_same && last.full.is_none()) {
         BTreeSet::new()
     } else {
@@ -169,7 +171,8 @@ async fn list_unchanged_dirs(cx: &Cx, last: &CheckRow, dirs: &DirIdentities) -> 
     let mut unchanged = BTreeSet::from_iter(dirs.markers.keys().cloned());
     unchanged.retain(|path| last.dirs.markers.get(path) == dirs.markers.get(path));
     if last.full.is_some() {
-        // The unfinished check has replaced the markers in the row, also those of copies.
+        // The unfinished check has recorded the markers of copied directories too, so an equal
+        // marker proves nothing. Only the directories whose listings that check has trusted remain.
         unchanged = &unchanged & &Listings::recall(cx).await.dirs;
     }
     unchanged

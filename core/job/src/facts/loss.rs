@@ -17,7 +17,8 @@ pub(crate) fn record_loss(at: Timestamp, cause: &str) -> Op {
     meta::LOSS.set_op(&Loss::new(at, cause))
 }
 
-/// Records that destroyed nodes take rows along: whole partitions, or perhaps recent writes.
+/// Records the loss that follows from declaring nodes destroyed. With `is_certain`, they had the
+/// only copies of whole partitions. Otherwise, they may have had the only copies of recent writes.
 pub async fn record_given_up(cx: &Cx, is_certain: bool) -> Result<(), PeerError> {
     let now = cx.own_time().date();
     let op = match is_certain {

@@ -117,8 +117,9 @@ impl OffloadRow {
         self.restore || self.follows_restoration
     }
 
-    /// Whether this hand-over brings rows after a loss. The repeated pass over the spare copies of
-    /// a left-out node, after each later layout, brings none.
+    /// Whether this hand-over may bring the holders rows that they lack since a loss. A left-out
+    /// node passes over its spare copies again after each later layout. Such a pass brings nothing
+    /// new, and does not count.
     pub(crate) fn follows_loss(&self, view: &View, is_clean: bool) -> bool {
         let is_forced = view.is_left_out || view.ring.forced_version() > self.clean_version;
         self.has_restored() || (is_forced && !is_clean && self.judged_since.is_none())
@@ -202,7 +203,9 @@ impl OffloadRow {
     /// Takes note of a pass that has judged all rows.
     pub(crate) fn record_examination(&mut self, view: &View) {
         self.unrestorable += std::mem::take(&mut self.hand_over.blocked);
-        // While an earlier layout is in force, the node may still hold some partitions.
+        // While a layout from before the forced one is in force, the node may still hold some
+        // partitions, and hand them over later. So the look for hidden writes does not count as
+        // done yet.
         if self.oldest >= view.ring.forced_version() {
             self.examined_for = view.ring.forced_version();
         }

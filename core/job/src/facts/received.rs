@@ -1,8 +1,10 @@
 //! Records up to when this node and each storage node had exchanged all writes.
 //!
-//! After a skipped write quorum, a returning node finds later rows at some of its keys. If the
-//! present holders had its write, a client has replaced that write knowingly. Otherwise the write
-//! must be named. The holders cannot tell which is true, because the replaced rows are gone.
+//! After a skipped write quorum, a returning node finds that the present holders have later rows at
+//! some of its keys. If the holders had received its write, a client has replaced that write
+//! knowingly. Otherwise the write is hidden, and must be reported to the operator. The holders
+//! cannot tell these cases apart, because the replaced rows are gone, so the returning node goes by
+//! the time that it has recorded here.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -63,7 +65,8 @@ impl ReceivedRow {
     fn observe(&mut self, status: &Status, layout: &Layout, now: Timestamp) {
         let version = layout.version;
         self.peers.retain(|peer, receipt| {
-            // Under another layout, the peer may have given its rows to nodes that get lost.
+            // A receipt from another layout is dropped, because the peer may since have handed its
+            // rows to nodes that are lost later.
             let has_moved = receipt.version != version && layout.storage.contains(peer);
             !has_moved && receipt.seen <= now && status.lineage.layout(receipt.version).is_some()
         });
@@ -80,7 +83,9 @@ impl ReceivedRow {
         }
     }
 
-    /// One time covers all partitions, because the blocks of an object are spread over them.
+    /// The time before which, in every partition, some survivor had exchanged all writes with this
+    /// node. It is one time for all partitions, because the blocks of an object are spread over
+    /// them.
     fn find_received_time(&self, lineage: &Lineage) -> Option<Timestamp> {
         let survivors = &lineage.layout(lineage.forced_version())?.storage;
         let receipts = survivors.iter().filter_map(|node| {

@@ -1,7 +1,9 @@
 //! Repeats the repairs `references` and `objects` on all nodes, an hour after a recovery of lost
-//! rows or a hand-over after a loss. A wrong drop then becomes a problem while its files exist.
+//! rows or a hand-over after a loss. This *check* finds data that was dropped although an object
+//! still needs it (a *wrong drop*), and reports it while its block files still exist.
 //!
-//! Each sync adopts the latest such time of its peers, so a node that was down follows by itself.
+//! Each sync adopts the latest recovery time that its peers know, so a node that was down runs the
+//! check too.
 
 use std::time::Duration;
 
@@ -22,7 +24,8 @@ use crate::rows::commit_local;
 /// Long enough for a drop to spread by anti-entropy, and for its cleanup to run.
 const RECHECK_DELAY: Duration = Duration::from_hours(1);
 
-/// Well within the day for which expiry pauses after a long recovery.
+/// A check that has not ended this long after the recovery is late, and pauses expiry. This is well
+/// within the day for which a long recovery pauses expiry, so the two pauses leave no gap.
 const RECHECK_DEADLINE: Duration = Duration::from_hours(12);
 
 /// The time of the latest recovery, or hand-over after a loss, on any node.
@@ -65,14 +68,15 @@ pub(crate) async fn find_due_check(cx: &Cx) -> Result<Option<Timestamp>, PeerErr
     Ok(is_due.then_some(last))
 }
 
-/// Call only once the pause has been reviewed. A late check may end before the next review, which
-/// would then see no reason to wait for the checks of the other nodes.
+/// Requests the check that follows this recovery. Call only after a review of the pause. Otherwise,
+/// a late check could end before any review has seen it, and expiry would not pause for the checks
+/// of the other nodes.
 pub(crate) async fn request_check(cx: &Cx, recovery: Timestamp) -> Result<(), PeerError> {
     commit_local(cx, vec![request_restoration_op(), handled_row().set_op(&recovery)]).await
 }
 
-/// Whether this storage node should long have ended its check, as after an outage that followed
-/// the recovery. The files of a wrong drop may then be overdue.
+/// Whether this storage node should long have ended its check, as after an outage that followed the
+/// recovery. The files of a wrong drop may then be due for deletion, so the caller pauses expiry.
 pub(crate) async fn is_check_late(cx: &Cx) -> Result<bool, PeerError> {
     let view = cx.view();
     let Some(last) = LAST_RECOVERY_ROW.read_sound(cx).await? else { return Ok(false) };
@@ -87,7 +91,8 @@ pub(crate) async fn is_check_late(cx: &Cx) -> Result<bool, PeerError> {
         handled_row().read_sound(cx).await? != Some(last) || DUE_ROW.exists(cx).await?;
     for repair in [Repair::References, Repair::Objects] {
         let is_pending = is_to_begin || repair.progress_row().exists(cx).await?;
-        // A new node adopts the time of an old recovery, but has no file from that time.
+        // A new node adopts the time of an old recovery, but has no file from that time. So the
+        // check is late only on a node whose last repair ended before the check was due.
         let ended = repair.ended_row().read_sound(cx).await?;
         if is_pending && ended.is_some_and(|ended| ended < last.after(RECHECK_DELAY)) {
             return Ok(true);

@@ -158,7 +158,8 @@ impl DataRef<'_> {
     async fn drop_references(self, blocks: Vec<Hash>) -> Result<(), PeerError> {
         let Self { cx, .. } = self;
         if cx.view().is_left_out {
-            // The drop may come from one side of a fork, while the present holders need the data.
+            // A left-out node drops no references. Its drop may come from one side of a fork, while
+            // the present holders still need the data.
             return Ok(());
         }
         // At most as many groups as a page has rows.

@@ -35,11 +35,13 @@ use crate::rows::commit_if;
 
 const PAUSE_ROW: MetaRow<PauseRow> = MetaRow::new(MetaKey::ExpiryPause);
 
-/// A block loses its reference only once a write quorum is back, so the deletions that matter may
-/// be dated after the loss. The boundary leaves them this time.
+/// The time from the start of a pause to its boundary. A block of a lost object loses its reference
+/// only once a write quorum is back, which may be after the pause began. Deletions within this time
+/// are therefore spared too.
 const BEFORE_BOUNDARY: Duration = Duration::from_hours(24);
 
-/// A node that was off learns of the drops of that day only from its first comparisons with peers.
+/// A node places no boundary until it has run for this long. If it was off during the first day of
+/// the pause, it learns of that day's drops only from its first syncs, and must spare them too.
 const CATCH_UP_TIME: Duration = Duration::from_hours(1);
 
 /// The moving end of a pause is rounded to this, because each change causes gossip.
@@ -48,16 +50,19 @@ const END_STEP_MILLIS: u64 = 3_600_000;
 /// The pause outlasts the last problem by this time.
 const AFTER_DOUBT: Duration = Duration::from_hours(24);
 
-/// A peer reports a loss up to one run of its job `watch` after the end of its recovery.
+/// Expiry waits this long after the end of a peer's recovery, because the peer reports a loss only
+/// in the next run of its job `watch`.
 const AFTER_RECOVERY: Duration = Duration::from_secs(15);
 
-/// A wrong drop in a longer recovery may be overdue before the check that follows the recovery.
+/// A recovery that takes longer starts a pause. The files of data that it has wrongly dropped could
+/// otherwise expire before the check that follows the recovery.
 const SHORT_RECOVERY_MAX: Duration = Duration::from_hours(24);
 
 /// The interval between writes of the row while data expires. Each wakes the disk.
 const SAVE_INTERVAL: Duration = Duration::from_hours(1);
 
-/// A shortening of the undo that arrives later than this was not meant for an undated pause.
+/// If the pause has no date yet, a shortening of the undo ends it only if the operator has set that
+/// shortening within this time. An older one was not meant for this pause.
 const SHORTENING_AGE_MAX: Duration = Duration::from_hours(1);
 
 /// The local row with the dates of the pause.
@@ -66,7 +71,8 @@ pub struct PauseRow {
     /// Nothing has expired by a later time. 0 if unknown.
     #[serde(rename = "t")]
     expiry_bound: Timestamp,
-    /// The last layout version without lost nodes that this node has seen.
+    /// The newest layout version that has declared nodes lost, as of the last review. A higher one
+    /// is a new loss.
     #[serde(rename = "v")]
     loss_version: Option<u64>,
     #[serde(rename = "d")]
@@ -98,7 +104,7 @@ mews_store::impl_decode!(PauseRow);
 pub(crate) struct Boundary {
     #[serde(rename = "e")]
     pub epoch: u64,
-    /// Divides the deletions of that epoch.
+    /// Of the blocks that were deleted in `epoch`, only those from before this time are spared.
     #[serde(rename = "t")]
     pub time: Timestamp,
 }
@@ -145,7 +151,7 @@ struct Facts {
     loss_dates: Vec<Timestamp>,
     /// `None` before the first layout.
     loss_version: Option<u64>,
-    /// Also true just after a start.
+    /// This node or a running peer is recovering, so expiry waits. Also true just after a start.
     is_recovering: bool,
     /// This node's time, if a running node fetches lost rows, or hands rows over after its loss.
     recovery_seen_at: Option<Timestamp>,
@@ -163,7 +169,8 @@ impl DoubtPeriod {
         let has_later_date = self.since.zip(facts.now).is_some_and(|(since, now)| {
             facts.loss_dates.iter().any(|date| since < *date && *date <= now)
         });
-        // Unreadable objects have no date.
+        // The report of unreadable objects has no date, so its first appearance in the period
+        // counts as a new loss.
         has_later_date || (has_unreadable(&facts.problems) && !has_unreadable(&self.problems))
     }
 
@@ -178,8 +185,9 @@ impl DoubtPeriod {
         self.forget_unreadable(facts);
     }
 
-    /// Lets a later finding count as a new loss, although another warning keeps the period open.
-    /// That takes a day, because each restart of the reporting node hides its report for a moment.
+    /// Removes the problem of unreadable objects from the period, so that a later report counts as
+    /// a new loss although another problem keeps the period open. The report must have been absent
+    /// for a day, because each restart of the reporting node hides it for a moment.
     fn forget_unreadable(&mut self, facts: &Facts) {
         if has_unreadable(&facts.problems) || !has_unreadable(&self.problems) {
             self.readable_since = None;
@@ -225,8 +233,10 @@ impl PauseRow {
         self.adopt_late_check();
         self.forget_ended_doubt(facts.now);
         self.advance_doubt(facts);
-        // A wait is not stored, so a restart adds no time. A peer's pause binds only a node that
-        // has missed the doubt, so a node that has learned of it late extends no other pause.
+        // Waiting for a recovery or for a peer starts no stored period, so a restart does not
+        // prolong the pause. A node follows a peer's pause only if it has no period of its own.
+        // Otherwise, a node that has learned of the doubt late would extend the pauses of all
+        // others.
         let follows_peer = facts.is_peer_paused && self.doubt.is_none();
         let Some(now) = facts.now else { return false };
         self.skips_wait &= facts.is_recovering || follows_peer;
@@ -248,7 +258,8 @@ impl PauseRow {
     fn place_boundary(&mut self, now: Timestamp, facts: &Facts) {
         let paused_at = self.paused_at.filter(|at| !at.is_ahead_of(now)).unwrap_or(now);
         self.paused_at = Some(paused_at);
-        // A node that was off has yet to carry out the deletions of the first day.
+        // Place the boundary only once the queue has worked through the first day. A node that was
+        // off carries out that day's deletions late, and they must be spared too.
         let reached = facts.first_due.map_or(now, |due| due.min(now));
         if reached >= paused_at.after(BEFORE_BOUNDARY) && !facts.is_catching_up {
             self.boundary.get_or_insert(Boundary { epoch: facts.epoch, time: now });
@@ -274,8 +285,9 @@ impl PauseRow {
     }
 
     fn advance_doubt(&mut self, facts: &Facts) {
-        // The layout that declares nodes lost can bring the agreed time back, and it may arrive
-        // long before the problem, which only the declaring node reports.
+        // The layout that declares nodes lost starts a period by itself. It can bring the agreed
+        // time back, and with it expiry, long before the declaring node's report of the loss
+        // arrives.
         let has_lost_nodes = self.loss_version.is_some() && facts.loss_version > self.loss_version;
         self.loss_version = facts.loss_version.or(self.loss_version);
         let has_ended_long_recovery = self.follow_recovery(facts);
@@ -294,8 +306,9 @@ impl PauseRow {
         }
     }
 
-    /// Returns whether a long recovery has just ended. Its wrong drops may be yet to spread, so it
-    /// counts as a new loss. A pause that the operator has ended stays so.
+    /// Returns whether a long recovery has just ended. Data that it has wrongly dropped may not
+    /// have been dropped on all nodes yet, so its end counts as a new loss. That does not restart a
+    /// pause that the operator has ended.
     fn follow_recovery(&mut self, facts: &Facts) -> bool {
         if let Some(seen_at) = facts.recovery_seen_at {
             let since = self.recovery_since.map_or(seen_at, |since| since.min(seen_at));
@@ -372,7 +385,8 @@ pub(crate) async fn review_pause(
     let mut facts = collect_facts(&status, own, agreed.map(AgreedTime::date), is_recovering);
     let corrected_time = cx.view().corrected_time(cx.now()).date();
     if has_unchecked_recovery(&status) {
-        // A recovery may wait for the very nodes without which no time is agreed.
+        // Use the corrected time, because the recovery may be waiting for the very nodes without
+        // which no time is agreed.
         facts.recovery_seen_at = Some(corrected_time);
     }
     let earliest = memory.running_since.into_iter().chain(facts.now).min();
@@ -416,7 +430,7 @@ fn list_running_peers(status: &Status) -> impl Iterator<Item = &NodeStatus> {
 }
 
 /// Whether a running node fetches lost rows, or was declared lost and has yet to judge its rows.
-/// The check for wrong drops follows only afterwards. A restart causes neither.
+/// The check for wrong drops runs only after that has ended. An ordinary restart does not count.
 fn has_unchecked_recovery(status: &Status) -> bool {
     let hands_over = |node: &NodeStatus| {
         status.lineage.is_left_out(node.id)
@@ -444,7 +458,8 @@ fn collect_facts(
     if own.held_rows > 0 {
         problems.push(code::HELD_ROWS.name.to_owned());
     }
-    // The reports themselves, because the list replaces a date in the future by the present time.
+    // Take the dates from the nodes' own reports, because `listed` has the present time in place of
+    // a date in the future, and that would look like a new loss in each review.
     let reporters = status.nodes.iter().filter(|node| !status.is_locked_out(node.id));
     let reports = reporters.flat_map(|node| &node.problems).chain(own.problems);
     let losses = reports.filter(|problem| problem.is(code::DATA_LOSS));

@@ -99,8 +99,9 @@ impl DataRef<'_> {
                 return self.drop_orphaned_upload().await.map(|()| true);
             }
             if intent_state.is_none() && !self.has_unused_part(&BTreeSet::new()).await? {
-                // The intent is collected, and no part is left here. A new intent would queue this
-                // job on each holder, and a queue that lags by a day would never empty.
+                // The intent's tombstone is collected, and no part is left here, so nothing remains
+                // to do. Writing a new intent would queue this job again on each holder, and a
+                // queue that lags by a day would never empty.
                 return Ok(true);
             }
             if intent_state != Some(IntentRow::Done) {

@@ -108,9 +108,10 @@ impl Reader<'_> {
         Ok(self.get_merged(vec![row_key.to_vec()]).await?.pop().flatten())
     }
 
-    /// Whether this version of the object was deleted by its ID. It also counts if its version row
-    /// is missing, because the tombstone may have been collected. But the null version gets such a
-    /// row only once a version with an ID is current.
+    /// Whether this version of the object was deleted by its ID. A missing version row counts as a
+    /// deletion, because its tombstone may have been collected. The exception is a null version
+    /// while the current version is null too: it gets a version row only once a version with an ID
+    /// is current.
     pub(super) async fn is_purged(
         self,
         target: &Target,
@@ -135,13 +136,15 @@ impl Reader<'_> {
     ) -> Result<bool, PeerError> {
         let rank = row.version_rank();
         let hides_row = |it: ObjectRow| it.content == Content::Marker && it.version_rank() > rank;
-        // The null version comes first, and then the others from the newest one on.
+        // This range has the null version, and then the versions that are newer than `row`, because
+        // version rows sort newest first.
         let until = key::version(&target.row_key, Some(rank));
         let newer = (key::versions_prefix(&target.row_key), Some(until));
         for holder in self.list_holders(target.position) {
             let mut pager = Pager::holder(self.cx, holder, Table::Object, newer.clone());
             while let Some((key, value)) = pager.next_row().await? {
-                // Another holder may have the tombstone of the marker.
+                // Merge the marker's row from the holders, because another one may have its
+                // tombstone.
                 if hides_row(table::decode(Table::Object, &value)?)
                     && self.read_object(&key).await?.is_some_and(hides_row)
                 {

@@ -55,8 +55,9 @@ const REQUEST_ROW: MetaRow<KeepRequest> = MetaRow::new(MetaKey::KeepRequest);
 /// when the third one begins.
 const GENERATIONS_KEPT: u64 = 3;
 
-/// Runs are half a minute apart. In a site that keeps up, a node may wait for two of them: a peer
-/// begins the round later, and then misses a run by a moment. Only the third calls the site behind.
+/// A site is reported as behind once a node has waited this long, which is its third run, because
+/// runs are half a minute apart. Two runs of waiting are normal: a peer may begin the round later,
+/// and then miss a run by a moment.
 const WAIT_BEFORE_REPORT: Duration = Duration::from_secs(50);
 
 const WAITS_FOR_NODES: &str = "restoring old contents needs all remaining storage nodes";

@@ -7,8 +7,9 @@ use mews_store::block::chore::{BlockChore, ListedFile};
 use super::{Repair, RepairRun, read_unrepaired};
 use crate::{block::presence, pass::FilePass};
 
-/// Files that are checked between two rests. Those that move share their flushes, and an added disk
-/// receives only a part of them.
+/// The files that a rebalance checks between two rests. The files that move in one step share their
+/// flushes, and only a part of them moves to an added disk, so a smaller step would flush too
+/// often.
 const FILES_PER_STEP: usize = 256;
 
 /// With large blocks, a step has fewer files. A hard disk moves these bytes within the longest

@@ -44,7 +44,8 @@ pub(super) async fn launch_requested_pass(cx: &Cx) -> Result<(), PeerError> {
     let row = RepairRow { pass: REQUESTED_PASS, ..RepairRow::new(now) };
     let mut ops = vec![Repair::References.progress_row().set_op(&row), DUE_ROW.remove_op()];
     if due == AT_ONCE {
-        // A loss that takes references can take lists too, and no fetch misses an unlisted block.
+        // Check the objects too, because the loss may also have taken block lists. Without its
+        // list, a block is never fetched, so no failed fetch would reveal the unreadable object.
         ops.push(Repair::Objects.progress_row().set_op(&RepairRow::new(now)));
     }
     commit_local(cx, ops).await

@@ -117,7 +117,8 @@ impl RepairRun<'_> {
     }
 }
 
-/// One holder is enough to check a position. After a disaster, the first one may be down for long.
+/// Whether this node checks the position. One holder is enough, and it is the running one with the
+/// lowest ID, because after a disaster some holders may be down for long.
 fn must_check(view: &View, position: Position) -> bool {
     let running = view.ring.holders(position).into_iter().filter(|node| view.is_up(*node));
     running.min() == Some(view.node)
@@ -170,7 +171,8 @@ async fn restore_version_rows<'a>(
     Ok(restored)
 }
 
-/// Returns whether a quorum lacked the row of the object's current version. This node may only lag.
+/// Writes the row of the object's current version if a quorum lacks it, and returns whether it did.
+/// It asks a quorum, because this node may lack the row only because it lags.
 async fn restore_version_row(
     cx: &Cx,
     position: Position,

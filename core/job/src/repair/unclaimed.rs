@@ -44,8 +44,8 @@ pub(super) struct Consent {
     /// The last layout version that has gone on without lost or forgotten nodes; 0 if none has.
     #[serde(rename = "v")]
     loss_version: u64,
-    /// A node that is forgotten later need not raise `loss_version`, if another left at that
-    /// version.
+    /// Forgetting a further node must end the consent too. `loss_version` alone would miss that if
+    /// another node had left with the same layout version.
     #[serde(rename = "f", default, skip_serializing_if = "BTreeSet::is_empty")]
     forgotten_holders: BTreeSet<NodeId>,
 }
@@ -281,7 +281,8 @@ impl RepairRun<'_> {
             }
             Err(error) => Err(error.into()),
             Ok(permit) => {
-                // An absent node may have been forgotten since the beginning of this step.
+                // Check the consent again, because an absent node may have been forgotten since the
+                // beginning of this step, and its objects may need the data.
                 let present = Consent::read_present(self.cx).await;
                 self.search.consent.take_if(|consent| *consent != present);
                 Ok(self.search.may_free().then_some(permit))

@@ -52,7 +52,8 @@ use crate::{
 /// Old shards that are read or copied at a time.
 const CONCURRENT_SHARDS: usize = 16;
 
-/// The same while a site may lag. All their calls must cross its line before they time out.
+/// The old shards at a time while a site may lag. They are fewer, because all their calls must
+/// cross the slow line to that site before they time out.
 const CONCURRENT_SHARDS_WITH_SITE: usize = 4;
 
 /// Nodes that take over a frozen slice, one after the other, if the first node does not finish it.
@@ -119,7 +120,8 @@ async fn begin_move(cx: &Cx, config: &Resharding) -> Result<(), PeerError> {
             !row.deleted && row.reshard.is_none() && row.quotas.value == Quotas::default();
         is_free && index::is_outgrown(view, row.shards)
     };
-    // A move would need the other site for each slice, although clients do not.
+    // No move begins while a site may lag. Each slice would have to wait for that site, although
+    // the writes of clients do not.
     if !index::is_outgrown(view, view.config.index_shards) || view.ring.has_lagging_site() {
         return Ok(());
     }
@@ -151,7 +153,8 @@ async fn begin_move(cx: &Cx, config: &Resharding) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// Whether the bucket counts towards the quota of an access key, as its old rows would too.
+/// Whether the bucket counts towards the quota of an access key. Such a bucket is not moved,
+/// because its old rows would count towards the quota too.
 async fn has_owner_with_quota(cx: &Cx, bucket: BucketId) -> Result<bool, PeerError> {
     let mut pager = Pager::local(cx, Table::AccessKey, key::ALL);
     while let Some((_, value)) = pager.next_row().await? {
@@ -186,7 +189,7 @@ struct BucketMove<'a> {
     id: BucketId,
     row: BucketRow,
     reshard: Reshard,
-    /// No move begins with such a site, but a running one must end.
+    /// No move begins while a site may lag, but one that is already running must still finish.
     has_lagging_site: bool,
 }
 
@@ -326,7 +329,9 @@ impl BucketMove<'_> {
         while self.reshard.copied < end && !self.row.deleted {
             let part = self.slice_end((&self.reshard.copied, &end)).await?;
             if let Err(error) = self.copy_shards(&mut copiers, &part, CopyPhase::Write).await {
-                // A quorum still works, and the failure may repeat for as long as the site is away.
+                // The copy may fail again for as long as the site is away, and each attempt would
+                // leave block lists behind. Dropping them needs only a quorum, so it works without
+                // the site.
                 if self.has_lagging_site {
                     self.drop_unused_lists(copiers).await;
                 }
@@ -436,7 +441,8 @@ impl BucketMove<'_> {
             return Ok(false);
         }
         if self.has_lagging_site {
-            // A site that has missed the progress would find the tombstones instead of the copies.
+            // Send the progress to all nodes before the old rows are deleted. A site that has
+            // missed it would still read the old shards, and find tombstones instead of the copies.
             commit_on_all(self.cx, self.progress_batch()).await?;
         }
         let end = self.slice_end((&cleaned, &expiring)).await?;

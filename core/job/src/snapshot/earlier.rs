@@ -23,7 +23,8 @@ use mews_store::{
 use super::{own, unreadable::CHECK_TIMEOUT};
 use crate::Job;
 
-/// The files that one search opens. Each restore leaves a few snapshots that no database removes.
+/// The most snapshots that one search opens. A bound is needed because each restore leaves a few
+/// snapshots that no database removes.
 const OPENED_MAX: usize = 32;
 
 /// The search runs after a start, and when any of this changes, so it wakes no sleeping disk.
@@ -61,7 +62,8 @@ pub(crate) async fn accept_restore_op(cx: &Cx) -> Result<Option<Op>, PeerError> 
     Ok(restored.map(|row| meta::RESTORED.set_op(&RestoredRow { is_accepted: true, ..row })))
 }
 
-/// A node that was restored without a layout may have returned to the cluster of its snapshot.
+/// The record of the restore, unless the snapshot is from the present cluster. A node that was
+/// restored without a layout may since have returned to the cluster of its snapshot.
 async fn read_restored(cx: &Cx) -> Result<Option<RestoredRow>, PeerError> {
     let restored = meta::RESTORED.read_sound(cx).await?;
     Ok(restored.filter(|row| Some(row.cluster) != cx.view().cluster))
@@ -86,7 +88,8 @@ pub(crate) async fn search_if_due(cx: &Cx) -> Result<(), PeerError> {
         }
     };
     if !found.is_complete {
-        // A snapshot on a missing disk still exists.
+        // Keep the result of the last search, because its snapshot may be on a disk that is now
+        // missing.
         found.unrestored = found.unrestored.max(last.found.unrestored);
     }
     cx.ask(control::Remember(LastSearch { occasion, found })).await;

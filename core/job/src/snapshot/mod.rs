@@ -260,7 +260,8 @@ async fn make_room_for_daily(cx: &Cx) -> Result<JobOutcome, PeerError> {
         // A later run tries again.
         return Ok(JobOutcome::Done);
     }
-    // During a pause, the cheaper blocks may all be spared, and the snapshot would wait for ever.
+    // During a pause, do not wait for cheaper room. Its blocks may all be spared, and the snapshot
+    // would then wait for ever.
     if boundary.is_none() && has_cheaper_room(cx, oldest.at, shortage.step).await? {
         cx.ask(control::ReportRefusedSnapshot).await;
         return Ok(JobOutcome::Done);

@@ -133,7 +133,8 @@ pub(super) async fn remove_daily_surplus(cx: &Cx) -> Result<(), PeerError> {
     // A deleted object frees its blocks after two delays. Another program may also give the room
     // back in that time.
     let refusal_max = cx.view().config.block_delay.saturating_mul(2);
-    // During a pause, the job `queue` has ended the holds after the boundary by then.
+    // The checks below ignore the boundary of a pause, because the job `queue` has ended the holds
+    // after it within `refusal_max`, and only spared snapshots are left.
     let refusing_for = cx.ask(control::MeasureShortage).await.refusing_for;
     if refusing_for.is_some_and(|time| time >= refusal_max)
         && !entries::has_waiting_blocks(cx, None).await?

@@ -180,10 +180,11 @@ pub(super) async fn replace_if_unreadable(cx: &Cx, newest: Timestamp) -> Result<
     }
 }
 
-/// Snapshots that are lost together count once.
+/// The number of times that snapshots of the last day were lost. Snapshots that were lost together
+/// should count once, but no row says which those are.
 ///
-/// No row says which those are. But the schedule takes one snapshot each day, and each loss adds
-/// one replacement. Only undos take further ones, so their snapshots do not count.
+/// Counting the lost snapshots comes close, because the schedule takes only one each day, and each
+/// loss adds one replacement. Undos take further snapshots, so theirs are left out.
 async fn count_recent_losses(cx: &Cx, unreadable: &[Timestamp]) -> Result<usize, PeerError> {
     let now = cx.own_time().date();
     let holds = hold::list_daily_holds(cx).await?;

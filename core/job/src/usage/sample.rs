@@ -16,7 +16,8 @@ use crate::gc::blocks::gate::measure_files;
 /// The files that are measured for each sample. Each costs a seek.
 const FILES_SAMPLED: usize = 32;
 
-/// `mews status` waits two seconds for the whole measurement, which has two samples.
+/// The time limit of one sample. Both samples must fit into the two seconds for which `mews status`
+/// waits for the whole measurement.
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// The blocks that wait in the queue for their deletion.
@@ -92,7 +93,7 @@ impl BlockSample {
 }
 
 async fn measure_in_time(cx: &Cx, blocks: &BTreeSet<Hash>) -> Option<u64> {
-    // A hung disk would block one more thread with each measurement.
+    // Measure nothing while a disk hangs, because each attempt would block one more thread.
     if cx.ask(control::ListDiskStates).await.contains(&DiskState::Hung) {
         return None;
     }

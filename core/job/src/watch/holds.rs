@@ -29,8 +29,9 @@ use crate::{
 /// gossip.
 const WINDOW_STEP_MILLIS: u64 = 3_600_000;
 
-/// The daily snapshots that stay after the boundary of a pause, unless more are within the undo
-/// period. A pause has no limit, and an undo reads every snapshot for each page.
+/// During a pause, at most this many daily snapshots stay after the boundary, unless more are
+/// within the undo period. A pause can last for ever, and each further snapshot slows an undo,
+/// which reads all of them for each page.
 const LATER_SNAPSHOTS_MAX: usize = 14;
 
 /// A hold that lasts, as the status sees it.
@@ -86,8 +87,8 @@ impl HoldReview {
     /// Removes the rows of the ended holds. Call after the report of the summary.
     pub(crate) async fn end_withdrawn(self, cx: &Cx) -> Result<(), PeerError> {
         for hold in &self.withdrawn {
-            // Only such a row says where its blocks are queued. A later review removes the
-            // converted row.
+            // Keep a row that is not converted yet, because only it says where its blocks are
+            // queued. A review after the conversion removes it.
             if hold.needs_adoption() {
                 continue;
             }
@@ -141,11 +142,13 @@ pub(crate) async fn review_holds(
             HoldVerdict::Ended if has_surplus && index == first_later => {
                 pass_blocks_on(cx, hold, holds[index + 1].at).await?;
                 withdrawn.push(hold.clone());
-                // The copy of the next hold in `holds` does not have the gap yet.
+                // `holds` was read before `pass_blocks_on` recorded the gap in the next hold. This
+                // entry puts the gap into the summary all the same.
                 lasting.push(LastingHold { at: hold.at, daily, has_file: false, is_lost: true });
                 continue;
             }
-            // Not part of the verdict, which also chooses the holds that end for a tight disk.
+            // No hold ends while expiry is stopped. `judge_hold` does not check that, because its
+            // verdict also chooses the holds that end for a tight disk, even in a pause.
             HoldVerdict::Ended if stopped_at.is_some() => {}
             HoldVerdict::Ended => {
                 withdrawn.push(hold.clone());
@@ -162,8 +165,8 @@ pub(crate) async fn review_holds(
     summary.pause = pause;
     add_trash(cx, &mut summary, now).await?;
     for hold in &lasting {
-        // The trash has skipped the rows of a snapshot that is gone, so its promise begins with the
-        // next snapshot.
+        // The trash has no copy of the rows that a daily snapshot had. If that snapshot is gone,
+        // the trash is therefore complete only from the next snapshot on.
         let gap_end = if hold.is_lost { hold.daily.replaced_at } else { hold.daily.removed_until };
         summary.trash_since = match gap_end {
             Some(end) => summary.trash_since.map(|since| since.max(end.min(now))),

@@ -73,10 +73,11 @@ async fn find_since(cx: &Cx, row: &SalvageRow) -> Result<Option<Timestamp>, Peer
     Ok(choose_since(began_at, &earlier, &later))
 }
 
-/// Chooses the time of the undo, given the dates of the snapshots before and after the salvage.
+/// Chooses the `since` of the undo, given the dates of the snapshots before and after the salvage.
 ///
-/// The time of the salvage is best. An earlier one also brings back deliberate deletions. With a
-/// time after a later snapshot, the undo takes the rows which that snapshot lacks for deleted.
+/// The time of the salvage is best, because an earlier one also brings back deliberate deletions.
+/// But `since` must not be after any snapshot from after the salvage. That snapshot lacks the lost
+/// rows, so the undo would assume that they were deleted before `since`.
 fn choose_since(
     began_at: Option<Timestamp>,
     earlier: &[Timestamp],

@@ -14,7 +14,8 @@ use mews_store::block::chore::{BlockChore, ChoreReport, FileList};
 /// Kept only in memory, so a check that continues after a restart examines each file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listings {
-    /// The paths of the data directories in which a name proves a block.
+    /// The paths of the data directories in which a listed file name counts as proof that the block
+    /// is stored.
     pub(super) dirs: BTreeSet<String>,
     /// The list of the present folder.
     list: Option<FileList>,
@@ -55,7 +56,8 @@ impl Listings {
     async fn list_or_skip_folder(&self, cx: &Cx, from: Hash) -> FileList {
         let chore = BlockChore::ListIn { dirs: self.dirs.clone(), from, enough: PAGE_ROWS };
         cx.run_chore(chore).await.map(ChoreReport::into_list).unwrap_or_else(|error| {
-            // The search for each file meets the same error, and counts its block as missing.
+            // The folder's blocks stay unlisted, so the caller searches for each file. That search
+            // meets the same error, and counts the block as missing.
             log::debug!("cannot list the folder of block {from}: {error}");
             FileList::skip_folder(from)
         })

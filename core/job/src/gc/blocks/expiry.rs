@@ -105,8 +105,9 @@ pub(crate) fn count_spared(holds: &[StoredHold], boundary: Option<Boundary>) -> 
     holds.iter().take_while(|hold| boundary.is_some_and(|it| it.spares_hold(&hold.row))).count()
 }
 
-/// Ends the oldest hold that is not spared, so that the job `snapshot` removes its file. It must be
-/// extended, or with `is_urgent` only replaced. Returns whether a hold has ended.
+/// Ends the oldest hold that is not spared, so that the job `snapshot` removes its file. The hold
+/// must be extended. With `is_urgent`, it is enough that a later snapshot has replaced the hold's
+/// own. Returns whether a hold has ended.
 pub(super) async fn end_hold_for_room(
     cx: &Cx,
     boundary: Option<Boundary>,
@@ -131,8 +132,8 @@ pub(super) async fn end_hold_for_room(
     Ok(true)
 }
 
-/// Lets the hold of the next daily snapshot, named `next_at`, keep the blocks of this one, and
-/// record that its rows are gone. A repetition changes nothing.
+/// Lets the hold of the next daily snapshot, named `next_at`, keep the blocks of `hold`, and
+/// records there that the snapshot of `hold` is gone. A repetition changes nothing.
 pub(crate) async fn pass_blocks_on(
     cx: &Cx,
     hold: &StoredHold,

@@ -129,7 +129,8 @@ impl BlockGate {
         Ok(Reaped::default())
     }
 
-    /// Returns the other entries. Even a tight disk keeps a file that may be the last copy.
+    /// Postpones the entries of blocks whose file on this node may be the last copy, even on a
+    /// tight disk. Returns the other entries.
     async fn postpone_last_copies(
         &self,
         cx: &Cx,

@@ -101,7 +101,8 @@ pub(super) async fn select_last_copies(
     // A node that gets a partition back may lack its references until reads rely on that node.
     let is_read = |at: Position| view.ring.replicas(at).nodes.contains(&view.node);
     let released = Vec::from_iter(hashes.filter(|hash| !is_read(Position::of_block(*hash))));
-    // Before the holders are asked, so that they have each reference whose wait ends in between.
+    // Check this before asking the holders. In the other order, a holder could restore a reference
+    // between the two steps, and neither step would show that it needs the block.
     let must_stay = !released.is_empty()
         && may_regain_references(cx).await.unwrap_or_else(|error| {
             log::debug!("cannot tell whether references are being restored: {error}");

@@ -71,9 +71,10 @@ impl Tier {
 /// The room that a run must still free.
 #[derive(Clone, Copy, Debug)]
 struct Demand {
-    /// It never rises during a run. Otherwise a later tier could yield before an earlier one.
+    /// The bytes to free. This number never rises during a run, because a later tier could
+    /// otherwise yield before an earlier one.
     shortage: u64,
-    /// Only later deletions yield.
+    /// During a pause, only blocks that were deleted after this boundary yield.
     boundary: Option<Boundary>,
     /// The trash also evicts the blocks beyond its budget.
     enforces_budget: bool,
@@ -145,8 +146,8 @@ pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut demand = Demand { shortage: read_shortage(cx).await, boundary, enforces_budget: true };
     let mut outcome = free_tier(cx, Tier::Extended, &mut demand).await?;
     if demand.shortage > 0 && end_hold_for_room(cx, boundary, false).await? {
-        // The size of the snapshot's file is unknown. Unless writes are refused, it counts as
-        // enough until the disks were measured again.
+        // Ending the hold frees the snapshot's file, whose size is unknown. Unless writes are
+        // refused, assume that it covers the whole shortage until the disks are measured again.
         let is_refusing = cx.ask(control::MeasureShortage).await.refusing_for.is_some();
         let freed = if is_refusing { 0 } else { demand.shortage };
         cx.ask(control::ReportFreed(freed)).await;

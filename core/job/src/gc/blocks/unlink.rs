@@ -52,7 +52,8 @@ pub(crate) async fn reap_entries(
             break;
         }
     }
-    // Also after a failure, which a full disk may have caused.
+    // Unlink the files of the reaped blocks even after a failure, because a full disk may have
+    // caused that failure.
     let unlinked = unlink_files(cx, reaped.deleted.clone()).await;
     result.and(unlinked).map(|()| reaped)
 }
