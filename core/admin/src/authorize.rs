@@ -179,7 +179,8 @@ fn check_call_without_quorum(
     name: &str,
 ) -> Result<(), AdminError> {
     let monitoring = [Call::GetClusterStatus.name(), Call::GetClusterHealth.name(), METRICS_SCOPE];
-    // A session must be able to end. Without a quorum, that call deletes no other token.
+    // Signing out is allowed, because a session must be able to end. That is safe, because without
+    // a quorum the call deletes no token but the session's own.
     let is_sign_out = row.parent.is_some() && name == Call::DeleteAdminToken.name();
     if view.access_rows != AccessRows::Unavailable
         || matches!(row.parent, Some(TokenParent::Configured(_)))

@@ -55,7 +55,7 @@ async fn read_buckets(cx: &Cx) -> Result<CountedBuckets, PeerError> {
     Ok(buckets)
 }
 
-/// The end of the metrics page.
+/// Formats the metrics of buckets and quotas, which end the metrics page.
 pub(super) async fn format_samples(cx: &Cx, labels: &Labels) -> Result<String, PeerError> {
     let buckets = read_buckets(cx).await?;
     let mut page = MetricsPage::default();
@@ -85,8 +85,9 @@ fn write_buckets(page: &mut MetricsPage, cx: &Cx, buckets: &CountedBuckets, labe
     }
     let idle = BucketMetrics::default();
     let mut traffic = BTreeMap::from_iter(cx.view().metrics.buckets.iter());
-    // Prometheus misses the first increase of a series that does not begin at 0. Beyond the bound,
-    // a bucket without counters may be counted among the others, so 0 would be wrong.
+    // Idle buckets get counters of 0, because Prometheus misses the first increase of a series that
+    // does not begin at 0. That stops once a series sums up the other buckets: a bucket without
+    // counters of its own may be counted there, so 0 would be wrong.
     if !traffic.contains_key(&None) {
         for (id, _) in largest {
             if traffic.len() < BUCKETS_MAX {

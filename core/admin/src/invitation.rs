@@ -41,7 +41,8 @@ pub(super) async fn create(
              days"
         )));
     }
-    // A cluster is only warned, even its last survivor, because the new node may be a replacement.
+    // Only a single node refuses. A cluster, even its last survivor, only gets a warning, because
+    // the invited node may be a replacement that it needs.
     let is_single_node = status.lineage.members().len() == 1 && !status.lineage.has_recovery();
     if is_single_node && control_trust(cx, TrustCommand::Read).await?.creates_store {
         return Err(AdminError::invalid(format!(

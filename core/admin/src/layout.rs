@@ -250,7 +250,8 @@ pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
     lines
 }
 
-/// With a role, a lost node merges the other nodes' deletions, and so drops its hidden writes.
+/// Warns against giving a role to a lost node that has yet to hand over its writes. With a role, it
+/// would merge the other nodes' deletions, and so drop objects that only it has.
 fn warn_of_early_role(status: &Status, node: &NodePlan) -> Option<String> {
     node.after.as_ref()?.capacity?;
     let returned = status.find_node(node.node)?;

@@ -11,7 +11,7 @@ use mews_domain::quota::findings::{QuotaFindings, parse_holder};
 pub(super) struct Labels {
     /// Only readers with a token may learn names.
     pub shows_names: bool,
-    /// They have the ID of each bucket that the problem of a quota names.
+    /// They supply the ID of the bucket or key that a quota problem is about.
     pub quota_findings: QuotaFindings,
 }
 
@@ -26,7 +26,7 @@ impl Labels {
     }
 
     /// The ID and the name of the problem's node, or of the bucket or key whose quota it concerns.
-    /// Both are empty for other problems, whose subjects have no bound.
+    /// Both are empty for other problems, whose subjects could create any number of series.
     pub(super) fn identify_problem(&self, status: &Status, problem: &Problem) -> [String; 2] {
         if let Some(id) = problem.node {
             return self.identify_node(status, id);

@@ -92,14 +92,16 @@ pub(super) async fn give_up_nodes(
 async fn record_loss(cx: &Cx, is_certain: bool) -> Result<(), AdminError> {
     let earlier_progress = cx.take_progress();
     let recorded = loss::record_given_up(cx, is_certain).await;
-    // The record alone declares nothing, so its failure leaves no doubt about the outcome.
+    // Discard the progress of this commit. The record alone declares no node lost, so its failure
+    // must be reported as a refusal, and not as an unknown outcome.
     cx.take_progress();
     cx.note_progress(earlier_progress);
     let Err(error) = recorded else { return Ok(()) };
     let advice = if matches!(error, PeerError::MetadataFull) {
         "free space on that disk"
     } else if matches!(&error, PeerError::Store(error) if is_page_damage(error)) {
-        // The automatic salvage may be waiting for the nodes that are destroyed.
+        // Advise a manual salvage, because the automatic one may be waiting for the very nodes that
+        // are destroyed.
         "stop this node, run `mewsd salvage`, start it again"
     } else {
         "check its metadata disk with `mews status`"

@@ -159,7 +159,8 @@ pub(crate) async fn plan_keeping(cx: &Cx, bucket: UnfinishedBucket) -> Result<Pl
     if marks.iter().any(|alias| mark::is_access_mark(alias)) {
         lines.push("The bucket may lack its permissions; see `mews bucket allow`.".to_owned());
     }
-    // The access mark goes first: if it were left alone, a later restore would give access.
+    // Remove the access mark first. If a failure left only that mark, a later restore would grant
+    // access to the bucket.
     mews_base::sort::by_key(&mut marks, |alias| !mark::is_access_mark(alias));
     let given_up = vec![format!("{id} {marks:?} {stamps:?}")];
     let plan = Plan::new(lines, Operation::RemoveMarks(id, marks), "The bucket is kept as it is.");

@@ -45,7 +45,8 @@ fn build_choice(
     let kind = ChoiceKind::RestoreBackup;
     let id = format!("{kind}-{number}");
     let (command, remark) = match api::locate_backup(&backup.name) {
-        // No option of `mews restore` copies only the missing objects.
+        // No option of `mews restore` copies only the missing objects, so this choice runs through
+        // `mews fix`.
         Some(_) if lists_missing => {
             (format!("mews fix {} {id}", quote(&remedy.problem)), ", and list the missing ones")
         }

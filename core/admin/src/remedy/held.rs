@@ -49,7 +49,8 @@ pub(super) fn describe_discard(node: NodeId, page: &HeldPage) -> (Vec<String>, V
         let rest = format!("There are more; {command} lists them all.");
         lines.extend(all.describe(DISCARDED.to_owned(), &rest));
     }
-    // The references of one large object can fill the first page.
+    // Advise an export also if there are more pages. The references of one large object can fill
+    // the first page, which then lists no object.
     if page.next.is_some() || page.objects.iter().any(|it| it.export_bucket.is_some()) {
         lines.push(format!("To keep them, export them first; {command} shows how."));
     }

@@ -161,7 +161,8 @@ pub(super) async fn plan_decision(
         }
         Decision::AcceptLoss => {
             let mut lines = describe_lost(cx).await;
-            // The answer to any other question of a loss ends this one too, and with it its undo.
+            // Accepting any loss on a node also ends its problem `data-loss`, and with it the undo
+            // that this problem may offer. So the plan shows that problem's text too.
             let mut problems = status.list_problems().into_iter();
             let data_loss = problems.find(|it| it.is(code::DATA_LOSS) && it.node == Some(node));
             let frees_data = data_loss.is_some();

@@ -289,7 +289,8 @@ pub(super) fn ask(question: Question, status: &Status, problem: &Problem, texts:
         Question::Loss => {
             let offers = vec![decide(ChoiceKind::AcceptLoss, Decision::AcceptLoss)];
             let mut remedy = offer_answers(question, texts, problem.node, offers);
-            // Only the node's report has the cause, and the undo after a salvage.
+            // Add the node's own report, because only it names the cause of the loss, and the undo
+            // that helps after a salvage.
             if problem.is(code::DATA_LOSS) {
                 remedy.question = remedy.question.map(|text| format!("{} {text}", problem.seen));
             }

@@ -61,8 +61,9 @@ pub(crate) fn choose_change(status: &Status, removal: Removal) -> Change {
         // Further nodes would add no copy, and would spread a single one over more disks.
         change.roles.extend(neighbours.into_iter().chain(others).take(1));
     }
-    // No machine can join before the ban holds, and the ban may be waiting for the destroyed node.
-    // So a leaving node stays if no other node is left to store data.
+    // If no other node is left to store data, a leaving node gets its role back. A new machine
+    // could not help, because none can join before the ban holds, and the ban may be waiting for
+    // the destroyed node.
     if is_destroyed && is_ban_unconfirmed(status) && lineage.count_storage_after(&change) == 0 {
         change.roles.extend(spare::list_leaving_nodes(status).into_iter().take(1));
     }
@@ -165,7 +166,8 @@ fn check_removal(status: &Status, removal: Removal, is_gone: bool) -> Result<(),
         return Err(refuse(format!("{name} is running, so it is not destroyed; omit --destroyed")));
     }
     if !is_running && !is_destroyed && !is_gone {
-        // A failed handshake records no refusal, so such a node only seems to be down.
+        // A node of an older release may fail the handshake. That records no refusal, so the node
+        // seems to be down although it is running.
         if status.lineage.is_level_outdated() {
             let message = format!("{name} is down, or runs an older release; {FULL_STOP_ADVICE}");
             return Err(refuse(message));

@@ -162,7 +162,8 @@ pub(super) fn ask_about_zones(status: &Status, problem: &Problem, texts: Texts) 
     let mut offers = Vec::from_iter(Offer::accept_problem(problem));
     let away = find_away_member(status);
     let spare_nodes_help = narrows_gap(&with_spare);
-    // A staged move occupies the vacancy, so an invited machine would get another zone.
+    // Offer to apply the staged changes. A staged move already fills the vacant zone, so an invited
+    // machine would get another zone, and would not help.
     let staged_changes_help =
         !growth::has_only_newcomers_staged(lineage) && lineage.draft().is_ok_and(is_narrower);
     if spare_nodes_help || staged_changes_help {

@@ -19,8 +19,9 @@ pub(super) struct Cursor {
     /// For `overwrite`: a time after these snapshots, and before the first write.
     pub overwrites_before: Option<Timestamp>,
     pub upload: Option<UnfinishedUpload>,
-    /// For `until`: an earlier page has found no gap. The undo's own writes may overflow the trash,
-    /// and that gap must not revive later deletions.
+    /// For `until`: an earlier page has found that the trash has no gap. Later pages keep that
+    /// finding, because the undo's own writes may overflow the trash, and that gap must not bring
+    /// back objects that were deleted after `until`.
     pub had_all_writes: bool,
 }
 

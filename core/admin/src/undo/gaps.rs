@@ -17,8 +17,9 @@ use super::{bucket::UndoSource, coverage::has_quorums, listing::KeyPage};
 /// in each plan.
 const START_DELAY_MAX: Duration = Duration::from_secs(2);
 
-/// Each trash begins at the horizon, which moves on, and which each node reads from its own clock.
-/// Without this margin, every undo that reaches back to the horizon would seem to have a gap.
+/// The time after the horizon in which a gap is ignored. Each trash begins at the horizon, which
+/// moves on, and which each node reads from its own clock. Without this margin, every undo that
+/// reaches back to the horizon would seem to have a gap.
 const HORIZON_MARGIN: Duration = Duration::from_mins(15);
 
 /// The trash of one node, as far as it concerns one bucket.
@@ -59,8 +60,8 @@ fn begins_in_time(start: Timestamp, bucket: &BucketRow, since: Timestamp) -> boo
     start <= since.max(bucket.created.after(START_DELAY_MAX))
 }
 
-/// The time up to which the trash has expired. 0 without a trash, or without an agreed time.
-/// While nodes keep their deleted data, it is the earliest of their times.
+/// The time up to which the trash has expired. 0 without a trash, or without an agreed time. While
+/// some nodes have stopped expiry, it goes by the node that stopped first.
 pub(crate) async fn find_horizon(cx: &Cx) -> Timestamp {
     let view = cx.view();
     let status = cx.ask(control::ReadStatus).await;
@@ -150,7 +151,8 @@ pub(super) fn find_earlier_gap(
         .filter(has_answered)
         .partition(|trash| trash.has_all_rows(&source.row, horizon));
     let complete: Vec<NodeId> = complete.iter().map(|trash| trash.node).collect();
-    // Otherwise, each new node would add a warning to the plans of four days.
+    // A gap counts only if no quorum has a complete trash. Otherwise, each new node would add a
+    // warning to all plans for four days.
     if has_quorums(ring, &source.list_positions(), &complete) {
         return None;
     }

@@ -187,7 +187,8 @@ fn describe_sources(
         has_trash: trashes.iter().any(|trash| trash.complete_since.is_some()),
         gaps: gaps::list_gaps(ring, trashes, &source.row, since),
         supports_until: true,
-        // Also for a page that only waits, because a client takes a missing count for an old node.
+        // Set the list even on a page that only waits, because a client of 0.10.0 takes a missing
+        // list as the sign of a node that is too old to count overwrites.
         kept_overwrites: Some(Vec::new()),
         ..UndoPage::default()
     };

@@ -126,7 +126,9 @@ impl ObjectUndo<'_> {
             return match Box::pin(self.check_candidate(wanted)).await {
                 Ok(()) => ObjectOutcome::Overwritten,
                 Err(omission) if omission.is_incomplete() => ObjectOutcome::FallenBack,
-                // A timeout proves no fallback, and `--overwrite` might bring ciphertext back.
+                // Other failures, such as a timeout, do not show whether an undo fell back. They
+                // must not count as an overwrite, because `--overwrite` might then bring back
+                // contents that ransomware has encrypted.
                 Err(omission) => ObjectOutcome::Rejected(Judgement::Omitted(omission)),
             };
         }
@@ -144,8 +146,9 @@ impl ObjectUndo<'_> {
         outcome
     }
 
-    /// An undo falls back only from an incomplete candidate. No row tells its write from that of a
-    /// sync that has uploaded the older contents again.
+    /// Checks whether the candidate is complete, to find out why the key has older contents again.
+    /// Either an earlier undo fell back to them, or a client has uploaded them again, and the rows
+    /// look the same in both cases. But an undo falls back only from an incomplete candidate.
     async fn check_candidate(&self, wanted: &WantedObject<'_>) -> Result<(), Omission> {
         let arrival = self.build_arrival(wanted, &self.target.row, None);
         if let Judgement::Omitted(omission) = judge_candidate(&wanted.candidate, &arrival)

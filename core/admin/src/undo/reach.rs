@@ -29,21 +29,22 @@ pub(crate) fn describe_reach(status: &Status) -> api::UndoResp {
         nodes: list_nodes(&|holds| holds.since.is_some() && holds.since <= since),
         nearly_full_nodes: list_nodes(&|holds| holds.is_yielding),
         is_available: true,
-        // The status lacks the settings, so the caller decides.
+        // The caller sets this, because it depends on settings that the status lacks.
         is_off: false,
         trash_since: trash_since.map(date::to_iso8601),
         trash_bytes: trash_sizes.fold(0, u64::saturating_add),
         has_dropped_early: !dropping.is_empty(),
         pause: describe_pause(status),
         recovering_nodes: list_awaited_nodes(status),
-        // These dates need the settings too.
+        // The caller sets these too, with `date_former_holders`.
         former_holders: BTreeMap::new(),
     }
 }
 
 /// The value of [`api::UndoResp::former_holders`], for a trash with this lifetime.
 pub(crate) fn date_former_holders(status: &Status, lifetime: Duration) -> BTreeMap<String, String> {
-    // The trash of a new holder begins a moment after the hand-over.
+    // The trash of a new holder begins a moment after the hand-over. Until it reports a reach,
+    // assume that it begins now.
     let reach = find_reach(status, |holds| holds.trash_since).unwrap_or(status.now.wall);
     let mut dates = BTreeMap::new();
     let former_holders = status.former_holders();

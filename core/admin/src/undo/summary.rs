@@ -6,7 +6,8 @@ use mews_admin_api::api::{UndoPage, UndoRequest, UndoSums};
 use super::cursor::invalid_cursor;
 use crate::error::AdminError;
 
-/// Follows the cursor of the page, which is hexadecimal.
+/// Separates the page's own cursor from the sums that follow it. That cursor is hexadecimal, so it
+/// never contains this character.
 const SEPARATOR: char = '.';
 
 /// Removes the sums of the earlier pages from the cursor. `None` if no summary is wanted.
