@@ -27,9 +27,9 @@ pub const FULL_DISK_CHANGES_MAX: usize = 256;
 /// Bytes of deferred blocks in a transaction, before its last one. Its record is a copy of them.
 const GROUP_BLOCK_BYTES_MAX: usize = 512 << 10;
 
-/// A background batch that nobody awaits gives up after this time in the queue. Anti-entropy
-/// assumes that a write lands within the timeouts of its calls or never. A shorter wait would cost
-/// the slowest replica of a quorum write its rows whenever it lags a little.
+/// A background batch that nobody awaits is dropped after this time in the queue, because
+/// anti-entropy assumes that a write is applied within the timeouts of its calls or never. With a
+/// shorter time, the slowest replica of a quorum write would miss rows whenever it lags a little.
 const ABANDONED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A transaction ends once its background batches have taken this long. An SSD applies some
@@ -50,8 +50,9 @@ pub struct QueuedBatch<W> {
 
 /// The batches that wait for the writer, in the order of their arrival.
 ///
-/// **Invariant:** only a request's batch passes an earlier one, and only a background batch during
-/// the clients' turn. At least every second group admits the oldest background batch.
+/// **Invariant:** a batch overtakes an earlier one only during the clients' turn, and only if it is
+/// a request's batch and the earlier one a background batch. At least every second group admits the
+/// oldest background batch.
 #[derive(Debug)]
 pub struct CommitQueue<W> {
     /// Each with the time of its arrival.

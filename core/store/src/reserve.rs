@@ -105,8 +105,9 @@ impl SpaceReserve {
     }
 
     /// Call regularly. Below a [hidden floor](RefusalWatch::set_below_floor), tombstones are
-    /// refused only while a cleanup is queued, because nothing else would ever make room for them.
-    /// `has_blocks` says whether a data directory shares the disk.
+    /// refused so that a queued cleanup has the remaining room. Once no cleanup is queued, they are
+    /// admitted again, because nothing else would ever make room. `has_blocks` says whether a data
+    /// directory shares the disk.
     pub fn check_cleanup(&self, rows: &dyn Snapshot, has_blocks: bool) -> Result<(), StoreError> {
         let is_done = self.refusals.is_below_floor() && !has_queued_cleanup(rows, has_blocks)?;
         self.is_cleanup_done.store(is_done, Relaxed);
@@ -165,7 +166,8 @@ fn frees_blocks(job: &QueueItem) -> bool {
         | QueueItem::DropUpload { .. }
         | QueueItem::TidyUpload { .. }
         | QueueItem::Reap { .. } => true,
-        // It waits for the end of its upload, which is a tombstone itself.
+        // A `DropPart` does not count, because it waits for the end of its upload. That end is a
+        // tombstone, which would be refused for as long as the entry counted.
         QueueItem::DropPart { .. }
         | QueueItem::Collect { .. }
         | QueueItem::Promote { .. }

@@ -16,11 +16,12 @@ const ROWS_MAX: usize = 4096;
 /// The intended duration of a step: 50 seeks of a hard disk.
 const TARGET_TIME: Duration = Duration::from_millis(400);
 
-/// The same where even the shortest step is slow. Its time may be that of its rows rather than of a
-/// sync, so this must stay well below the 200 seeks that a request may wait for.
+/// The highest target. Where even the shortest step is slow, the target rises up to this time. The
+/// cause may be the rows and not a slow sync, so this must stay well below the 200 seeks that a
+/// request may wait for.
 const TARGET_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A step that takes no longer lowers no limit.
+/// A step that ends within this time never lowers the limit.
 const FAST_TIME: Duration = Duration::from_millis(100);
 
 /// The greatest growth in one step: the ratio of [`TARGET_TIME`] to [`FAST_TIME`].

@@ -32,7 +32,8 @@ pub struct OwnSnapshot {
     /// False while it is being made, and after a crash during that.
     #[serde(rename = "c")]
     pub is_complete: bool,
-    /// Only a daily one that may stand for later days has it.
+    /// Set only for a daily snapshot that may stand for later days, if the database stays in this
+    /// state.
     #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
     pub state: Option<CopiedState>,
 }

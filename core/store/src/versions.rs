@@ -154,8 +154,8 @@ pub(super) fn is_hidden_by_promotion(late: &ObjectRow, current: &ObjectRow) -> b
     late.content != Content::Deleted && (is_newer || current.is_final_tombstone())
 }
 
-/// Queues a promotion if a version arrives without its object row, and a promotion hides it. A
-/// hand-over sends no object row that would lose.
+/// Queues a promotion if a version arrives without its object row, and an earlier promotion hides
+/// it. That happens in a hand-over, which does not send an object row that would lose the merge.
 pub(super) fn reveal_late_version(
     applier: &mut BatchApplier<'_>,
     version_key: &[u8],
@@ -174,9 +174,10 @@ pub(super) fn is_stored(snapshot: &dyn Snapshot, version_key: &[u8]) -> Result<b
     row_matches(snapshot, version_key, |row| row.content != Content::Deleted)
 }
 
-/// Queues a promotion if the version of a new object row is deleted already. The tombstone has
-/// queued none, because another version was current then. Only a row that went through the
-/// register, or a promotion, can follow the row of its version.
+/// Queues a promotion if the version of a new object row is deleted already. The version's
+/// tombstone has queued none, because another version was current then. Only rows with a
+/// `cas_order` are checked, because only a row that went through the register, or a promotion, can
+/// arrive after the row of its version.
 pub(super) fn replace_deleted_arrival(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],

@@ -160,7 +160,8 @@ impl BlockStore {
 
     fn write_trial(&self, dir: &BlockDir, trial: &Trial) -> Result<(), DiskError> {
         let disk = &self.dirs.disk;
-        // One call, because a trial that is skipped halfway would leave its files behind.
+        // The whole trial is one call to the disk, because a trial whose later calls were skipped
+        // would leave its files behind.
         disk.enter(&dir.path, Access::Write)?;
         disk.finish(&dir.path, |disk| trial.write(disk, &dir.tmp_path(), self.dirs.reserve))
     }
@@ -234,7 +235,8 @@ pub enum CommitState {
     Stalled,
 }
 
-/// Names the compaction at each full disk that would gain its space.
+/// Adds the offer to the status of each full disk on the database's file system, because a
+/// compaction frees space only there.
 pub fn offer_compaction(disks: &mut [(DiskStatus, Option<FileSystemInfo>)], offer: Compaction) {
     let database = disks.iter().find(|(disk, _)| disk.is_metadata).and_then(|(_, info)| *info);
     for (disk, info) in disks {

@@ -102,7 +102,8 @@ impl BlockStore {
         unused.map(|dir| dir.path.clone()).collect()
     }
 
-    /// A read-only directory may lack a marker, and then cannot be told from its copies.
+    /// The directories with these paths, except those without a marker. A read-only directory may
+    /// lack one, and then cannot be told from a copy of it, whose files may be truncated.
     pub(super) fn select_marked_dirs(&self, paths: &BTreeSet<String>) -> Vec<&BlockDir> {
         let selected = self.dirs.dirs.iter().filter(|dir| paths.contains(&dir.path));
         selected.filter(|dir| dir.watch.lock().marker.is_some()).collect()

@@ -21,11 +21,12 @@ use super::{
     write::{StagedFile, SyncOrder},
 };
 
-/// The copies in a directory are synced after so many bytes. A slow hard disk writes them within a
-/// second. After two, the node would skip the disk.
+/// The copies in a directory are synced after this many bytes, which a slow hard disk writes within
+/// a second. If a sync took two seconds, the node would skip the disk as slow.
 const UNSYNCED_BYTES_MAX: u64 = if cfg!(test) { 6000 } else { 32 << 20 };
 
-/// The copies that are committed together where each needs a sync of its own.
+/// The most copies that are committed together in a directory where each file needs a sync of its
+/// own.
 const SINGLY_SYNCED_FILES_MAX: usize = SYNCFS_FILES_MIN - 1;
 
 struct BlockCopy {
@@ -137,7 +138,8 @@ impl MoveGroup<'_> {
         if std::mem::take(&mut pending.unsynced_bytes) == 0 {
             return true;
         }
-        // With the earlier copies, a few new ones still get one flush instead of one each.
+        // Pass the copies that are already synced too. A few new ones alone would get one flush
+        // each, instead of one flush of the file system for all.
         let synced = self.store.sync_bytes(dir, &pending.copies, StagedFile::path_before_rename);
         if let Err(error) = &synced {
             for moving in &pending.moves {
@@ -156,6 +158,7 @@ impl MoveGroup<'_> {
         let results = self.store.commit_files(dir, pending.copies, SyncOrder::Earlier);
         drop(renaming);
         // A file system reports a lost write to only one of its flushes, which may be an upload's.
+        // After any failed sync in this directory, the old files must therefore stay.
         let may_be_lost = pending.shares_flushes && block_dir.has_failed_sync();
         for (index, committed) in results {
             let moving = &pending.moves[index];

@@ -46,8 +46,9 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Writes files into `folder`, and removes them again. They take no more than the file system
-    /// reports above the reserve, so a plainly full disk passes, and its free space decides.
+    /// Writes files into `folder`, and removes them again. They take no more than the free space
+    /// that the file system reports above the reserve. A disk that is visibly full therefore
+    /// passes, which ends the refusal, and its reported free space then keeps new data away.
     pub fn write(
         &self,
         disk: &dyn Disk,

@@ -123,8 +123,9 @@ pub(crate) fn on_object_merged(
     if !key::is_version(row_key) {
         record_replacement(applier, row_key, before, incoming);
     }
-    // A promotion that wins has usually replaced a deleted version. One from the other side of a
-    // fork may replace a version that it has never seen.
+    // If a promotion hides a newer version, queue another one to make that version current. A
+    // promotion that has just won has usually replaced a deleted version, which needs none. But one
+    // from the other side of a fork may replace a version that still exists.
     if let Some((version_key, version)) = &kept
         && is_hidden_by_promotion(version, after)
         && (before.write_order() > incoming.write_order()

@@ -72,9 +72,9 @@ impl Vote {
     }
 }
 
-/// The fields that give the row of a version its place. A promoted null version returns to that
-/// place when it is replaced. At the later place of the promotion, it would win against its own
-/// deletion.
+/// The fields that determine the place of a version's row in the write order. A promoted null
+/// version gets them back when it is replaced. If it kept the later place of its promotion, it
+/// would win against its own tombstone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionPlace {
     #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]

@@ -415,8 +415,9 @@ pub struct ManifestRef {
     /// of earlier releases.
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     pub completion: Option<VersionId>,
-    /// Whether the keys of the pages end with the completion, so that no other one replaces them.
-    /// In stored rows without this mark, all completions of an upload share their keys.
+    /// Whether the key of each page includes `completion`, so that no other completion of the
+    /// upload replaces the page. In stored rows without this mark, all completions share their
+    /// keys.
     #[serde(rename = "k", default, skip_serializing_if = "std::ops::Not::not")]
     pub has_own_pages: bool,
 }

@@ -68,9 +68,11 @@ impl<'a> Trash<'a> {
         written_at < self.switch.keeps_from && self.switch.keeps_from <= self.now
     }
 
-    /// Stores an entry, or else records a gap. A block list has no bucket for that, so the undo
-    /// names its object instead. A bypass does not refuse lists and manifests, because they are
-    /// dropped minutes after their objects, whose entries they complete.
+    /// Stores an entry, or records a gap for its bucket if the trash has no room or is bypassed.
+    ///
+    /// Block lists and manifests belong to no bucket, so they leave no gap, and the undo reports
+    /// their object instead. They are stored even during a bypass, because they are dropped minutes
+    /// after their objects, whose entries would be useless without them.
     fn add_entry(self, entry_key: &[u8], date: Timestamp, value: &[u8]) -> Result<(), StoreError> {
         let added = self.added.saturating_add(weigh(entry_key, value));
         let weight = self.switch.estimate_weight(added);

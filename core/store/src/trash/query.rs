@@ -309,7 +309,8 @@ struct EntryClass {
     shard: u16,
     is_current: bool,
     has_contents: bool,
-    /// An undo may ask for the deleted version, however often the key was written around it.
+    /// Deleted versions are a class of their own, because an undo may ask for one however often the
+    /// key was written before and after it.
     is_deleted: bool,
     is_written_before: bool,
     is_changed_before: bool,
