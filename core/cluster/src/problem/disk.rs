@@ -49,7 +49,8 @@ pub(crate) fn describe_hidden_limit(node: &str, disk: &DiskStatus) -> Option<Pro
         "The {} is full and rejects writes, although `df` shows free space.",
         format_disk(node, disk)
     );
-    // The database keeps its size, and nothing is purged for its sake.
+    // Deletions are not advised for a metadata disk, because they do not shrink the database's
+    // file, and no deleted data is purged to make room for it.
     let remedy = if disk.is_metadata {
         "Raise the quota, or delete files of other programs there. Deleting objects helps only if \
          their data is on that disk too."

@@ -73,7 +73,8 @@ pub async fn edit_access_row<R: Row, E: From<PeerError> + From<AccessChangeError
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum UnchangedRow {
     Skip,
-    /// The edit may repeat one that was stored, but has not reached enough nodes.
+    /// Writes the row again, because the edit may repeat one that was stored but has not reached
+    /// enough nodes.
     Write,
 }
 
@@ -96,7 +97,8 @@ async fn run_edit<R: Row, E: From<PeerError>, F: Future<Output = Result<(), E>>>
     let mut arbiters = Arbiters::list(cx);
     for attempt in 0..ATTEMPTS_MAX {
         if attempt > 1 {
-            // Otherwise, the editors that were refused would keep meeting each other.
+            // Pause for a random time, because the editors that were refused would otherwise keep
+            // colliding.
             let [byte] = cx.random();
             let pause = cx.now().mono.since(began).min(PAUSE_MAX) * u32::from(byte) / 256;
             cx.sleep(pause, Reason("letting another change of the row finish")).await;
@@ -105,7 +107,8 @@ async fn run_edit<R: Row, E: From<PeerError>, F: Future<Output = Result<(), E>>>
         let (row, new) = match apply_change(base.row.clone()) {
             Ok(rows) => rows,
             Err(error) => {
-                // The client's next read must find the row that has caused the error.
+                // If only the arbiter has the row that has caused the error, write it to a
+                // majority, so that the client's next read finds it too.
                 if let Some(row) = base.row.filter(|_| !base.is_confirmed) {
                     write_full_copy_to_majority(cx, build_batch(&row)).await?;
                 }

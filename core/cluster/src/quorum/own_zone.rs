@@ -1,8 +1,9 @@
 //! A write that needs another zone reaches its own zone last.
 //!
-//! When the line of a home fails, only the replicas in that home would get the row. They are absent
-//! while the others go on, and their row would replace later conditional writes on their return. So
-//! they are *held* until they would complete the quorum. To the protocols, that is a slow message.
+//! If a zone's line fails during a write, only the replicas in that zone would get the row. The
+//! other zones go on without them, and when they return, their row would replace later conditional
+//! writes. So these replicas are *held*: they get the row only once they would complete the quorum.
+//! That is safe, because to the protocols it looks like a slow message.
 
 use mews_base::id::NodeId;
 use mews_store::{Applied, Batch, Outcome};
@@ -43,7 +44,8 @@ pub(super) async fn write_own_zone_last(
     for node in &others {
         write.pending.push(*node, cx.commit(*node, batch.clone()));
     }
-    // Held replicas have not failed, so the last other answer either releases them or loses a set.
+    // This loop never waits without a pending call. The held replicas have not failed, so after the
+    // last answer of the others, either they would complete the quorums or the write is lost.
     while !write.would_be_reached_with(held) {
         if write.is_lost() {
             let may_be_stored = write.rejections < others.len();
@@ -60,8 +62,9 @@ pub(super) async fn write_own_zone_last(
     if !write.wait_for_decision(timer, is_decided, &[]).await {
         return give_up(cx, write, held).await;
     }
-    // Reads and quotas ask the nearest replica first, so the next read would have to repair it. The
-    // view's late nodes are no reason to skip this wait: one checkpoint marks a node for seconds.
+    // Wait briefly for the held replicas, because reads and quotas ask the nearest replica first,
+    // and the next read would have to repair it. Wait also for one that the view calls late,
+    // because a single checkpoint marks a node as late for seconds.
     while write.pending.keys().any(|node| held.contains(node)) {
         let late = cx.sleep(late_at.since(cx.now().mono), Reason("a write to the own zone"));
         if let Either::Right(()) = either(write.take_answer(timer), late).await {
@@ -71,8 +74,9 @@ pub(super) async fn write_own_zone_last(
     Ok(write.into_success())
 }
 
-/// The host reports only calls that have failed, and nodes only pull. Without a report, the `held`
-/// replicas would differ from the others until their regular sync.
+/// Fails the write, and reports the `held` replicas that lack it, so that they fetch it soon. The
+/// host reports only calls that have failed, and these replicas may never have been called. They
+/// would then differ from the others until their regular sync.
 async fn give_up(cx: &Cx, write: QuorumWrite<'_>, held: &[NodeId]) -> Result<Outcome, PeerError> {
     let lacking: Vec<NodeId> = held.iter().copied().filter(|it| !write.has_applied(*it)).collect();
     let failure = write.into_failure();

@@ -175,12 +175,13 @@ pub(super) async fn read_and_repair(
             RepairOutcome::Refused => return Ok(None),
             RepairOutcome::MaybeCollected => old = true,
             RepairOutcome::SourceDamaged => {
-                // Only that replica may know the object of a completed upload, so the client waits
-                // for the repair of tables.
+                // A read of anything but an object fails. Only the damaged replica may know the
+                // object of a completed upload, so the client must wait for the repair of tables.
                 let Read::Object { payload, .. } = &mut read else {
                     return Err(PeerError::Syncing);
                 };
-                // Now that replica fails, so others answer in its place, and restore its payload.
+                // Read again with the payload. The damaged replica then fails, so others answer in
+                // its place, and its payload is restored from theirs.
                 *payload = true;
                 plan = DigestPlan::without_digests(&read);
             }

@@ -36,7 +36,8 @@ pub(super) struct WriteTimer<'a> {
     /// A block may take minutes on a slow line, so later acknowledgements count too.
     is_block: bool,
     first_peer_ack_at: Option<Instant>,
-    /// Calls were sent after the write's beginning, so their own timeouts end too late.
+    /// The deadline also limits the calls to other nodes. Set if some were sent after the write's
+    /// beginning, because their own timeouts would end too late.
     limits_all_calls: bool,
 }
 

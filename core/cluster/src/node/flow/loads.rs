@@ -64,7 +64,8 @@ pub struct SourceQuery {
     pub lane: Lane,
     /// The holders that it waits for.
     pub asked: Vec<NodeId>,
-    /// The one of those that it has asked without the scheduler, because it seemed nearby.
+    /// The holder in `asked` that the load has asked without the scheduler, because it seemed
+    /// nearby.
     pub unscheduled: Option<NodeId>,
     /// Of equal ones, the first is chosen.
     pub candidates: Vec<NodeId>,
@@ -94,12 +95,13 @@ struct QueuedLoad {
 pub struct LoadScheduler(BTreeMap<(NodeId, Lane), Vec<QueuedLoad>>);
 
 impl LoadScheduler {
-    /// Chooses the candidate that would finish first. If holders are asked already, only one that
-    /// needs half of their time.
+    /// Chooses the candidate that would finish first. If holders are asked already, a candidate is
+    /// chosen only if it needs at most half of their time.
     ///
-    /// An unscheduled holder gets a rival at once, unless its line is known to be slow by now: a
-    /// measurement takes longer than a client should wait for a hung disk. If the line turns out to
-    /// be slow, the holder is released, because both would send each block of a long queue.
+    /// Beside an unscheduled holder, a second one is asked at once, unless the line to the first is
+    /// known to be slow: its disk may hang, and a client should not wait for a measurement. If the
+    /// line turns out to be slow, the unscheduled holder is released, because both would otherwise
+    /// send each block of a long queue.
     pub fn choose_source(
         &mut self,
         now: Instant,
@@ -198,14 +200,16 @@ impl<M: Fn(NodeId) -> Option<Rate>> Forecast<'_, M> {
     fn choose_candidate(&self) -> Option<NodeId> {
         let SourceQuery { lane, unscheduled, asked, candidates, .. } = self.query;
         let candidates = candidates.iter().copied();
-        // Unless its line explains the delay, an unscheduled holder may hang, and is no hope.
+        // An unscheduled holder counts only if a slow line explains its delay. Otherwise its disk
+        // may hang, and its estimate means nothing.
         let is_promising = |node: &NodeId| match *unscheduled {
             Some(first) if first == *node => self.is_sending_slowly(first),
             Some(_) | None => self.loads.find_load(*node, self.query).is_some(),
         };
         let pending = asked.iter().copied().filter(is_promising).map(|it| self.estimate(it)).min();
         if pending.is_none() && unscheduled.is_some() {
-            // No further nearby holder would be asked, so this one must not hang too.
+            // Prefer a holder that is not late. If this one hung too, no further nearby holder
+            // would be asked.
             return candidates.min_by_key(|node| (self.view.is_late(*node), self.estimate(*node)));
         }
         let best = candidates.clone().min_by_key(|node| self.estimate(*node))?;
@@ -222,8 +226,9 @@ impl<M: Fn(NodeId) -> Option<Rate>> Forecast<'_, M> {
         Some(untried.next().unwrap_or(best))
     }
 
-    /// Whether the request to the unscheduled holder only wastes its line. A silent holder wastes
-    /// nothing, and a silent rival proves nothing.
+    /// Whether the request to the unscheduled holder should be cancelled, because it occupies a
+    /// slow line while another holder sends the block as fast. Both must be sending: a silent
+    /// holder occupies no line, and a silent rival may never deliver.
     fn is_superfluous(&self, first: NodeId) -> bool {
         let mut rivals = self.query.asked.iter().copied().filter(|node| *node != first);
         if self.loads.find_load(first, self.query).is_none() {

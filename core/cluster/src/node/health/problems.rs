@@ -94,8 +94,9 @@ impl Problems {
         *first_seen = keys.map(date).collect();
     }
 
-    /// Needs no timeout of its own, because jobs wake the node every second. Other reads of the
-    /// status must not postpone the regular look, which also records the drained nodes.
+    /// Returns whether the regular look at the problems is due, and records its time. It needs no
+    /// timeout, because jobs wake the node every second. Other reads of the status do not count as
+    /// such a look, because only the regular one also records the drained nodes.
     pub(in crate::node) fn begin_tracking_if_due(&mut self, now: Now) -> bool {
         let is_due = self.tracked_at.is_none_or(|at| now.mono >= at.after(TRACKING_INTERVAL));
         if is_due {

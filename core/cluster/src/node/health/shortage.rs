@@ -150,7 +150,8 @@ impl Purge {
         }
     }
 
-    /// The size is not fixed at the beginning, because owners delete only once a disk is full.
+    /// Adjusts the size of a running purge to the deleted data that the node now keeps. That amount
+    /// may grow during the purge, because owners often begin to delete only once the disk is full.
     fn resize(&mut self, deleted_bytes: u64) {
         if self.missing_bytes > 0 {
             let share = deleted_bytes.saturating_add(self.freed_bytes) / PURGE_DIVISOR;
@@ -212,8 +213,9 @@ impl ShortageWatch {
         }
         let freed = self.freed.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
         self.purge.resize(deleted_bytes);
-        // A snapshot's size is unknown, and reported as 0. A trickle of deletions does not count,
-        // because it would put off each further step for as long as it lasts.
+        // A removed snapshot is reported as 0 bytes, because its size is unknown, and always
+        // outdates the measurement. A trickle of deletions does not, because it would put off each
+        // further step for as long as it lasts.
         let is_outdated = self.freed.iter().any(|(_, bytes)| *bytes == 0)
             || freed > self.measured.step.min(PURGE_BYTES_MIN) / 2;
         Shortage {

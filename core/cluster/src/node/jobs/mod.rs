@@ -138,7 +138,8 @@ impl Jobs {
             }
             let view = if job == Job::Access {
                 cluster.membership.full_copy_sync.record_start();
-                // It tells the job whether to compare with a quorum or with this node's side.
+                // This job gets the view of a request, whose `access_rows` tells it whether to
+                // compare with a quorum or with this node's side.
                 cluster.build_request_view(false)
             } else {
                 Arc::clone(&cluster.view)

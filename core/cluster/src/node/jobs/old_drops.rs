@@ -1,8 +1,9 @@
 //! Decides when this node must forget its drops of data, because its database is older than the
 //! cluster. [`Job::Sync`](crate::job::Job::Sync) forgets them before it fetches rows.
 //!
-//! The state is in memory, because a restored image would bring back a row. Each cause is on disk
-//! or is reported again by peers, so a crash only repeats the forgetting.
+//! The state is kept in memory, because restoring a disk image would also restore an outdated row
+//! with that state. Each cause is on disk or is reported again by peers, so a crash only repeats
+//! the forgetting.
 
 use mews_base::time::Now;
 
@@ -12,9 +13,11 @@ use crate::node::state::ClusterState;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DropState {
     Trusted,
-    /// Only the report of a sync ends this state: a sync that began earlier has forgotten nothing.
+    /// The drops must be forgotten. Only a sync's report that it has done so ends this state,
+    /// because a sync that began earlier ends without forgetting them.
     Suspect,
-    /// The recovery goes on. A retry of its sync keeps the drops that it has fetched.
+    /// The old drops are forgotten, and the recovery goes on. A retry of its sync must not forget
+    /// the drops that it has since fetched from peers.
     Forgotten,
 }
 
@@ -47,7 +50,8 @@ impl Jobs {
         let has_peers = layouts.summary().members.iter().any(|id| *id != cluster.view.node);
         let is_old =
             self.began_with_lost_rows || layouts.is_recovering() || layouts.is_back_after_loss();
-        // Only a peer reports lacking rows, and the old layouts may not know that peer.
+        // Lacking rows count even without `has_peers`. Only a peer reports them, so one exists,
+        // although the layouts of an old database may not list it.
         cluster.membership.lacks_rows() || (has_peers && is_old)
     }
 

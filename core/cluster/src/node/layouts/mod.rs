@@ -377,8 +377,8 @@ impl Layouts {
             epoch.layout = epoch.layout.min(before);
             epoch.read = epoch.read.min(before);
         }
-        // Only a save begins an epoch with the newest version again, even if this node's layout has
-        // won.
+        // Save even if this node's layout has won and is unchanged, because only a save begins a
+        // new epoch, with the newest version again.
         self.dirty = true;
     }
 

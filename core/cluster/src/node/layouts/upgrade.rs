@@ -149,7 +149,8 @@ impl Upgrade {
             }
             membership.peers.get(&node).filter(|peer| peer.is_admitted)?.level
         };
-        // A node that is off may run the previous release. An older one is refused anyway.
+        // A node that is off counts with the level of the previous release, which it may run. With
+        // an older release, it would be refused anyway.
         let members = lineage.members().into_iter();
         let levels = members.map(|node| find_level(node).unwrap_or(Level::OLDEST_PEER));
         if let Some(lowest) = levels.min() {

@@ -69,7 +69,8 @@ impl AddressMemory {
 
     /// Whether this node reaches the peer only at a guessed address that has changed recently.
     fn has_moved(&self, now: Timestamp) -> bool {
-        // In both directions, because the clock may have been far ahead at the change.
+        // A change far in the future is not recent either, because the clock may have been far
+        // ahead when it was recorded.
         let is_recent =
             |at: Timestamp| now < at.after(CHANGE_PERIOD) && at < now.after(CHANGE_PERIOD);
         let mut named = self.resolved.values().filter_map(|address| parse_ip(address));
@@ -90,8 +91,9 @@ impl AddressMemory {
     }
 }
 
-/// Whether other homes may find a node at the address that it announces. A node also announces the
-/// local IP address of an invitation, and that must not silence the warning.
+/// Whether nodes in other networks may find a node at the address that it announces. A node also
+/// announces the local IP address of an invitation, and that must not silence the warning about
+/// changing addresses.
 fn may_work_elsewhere(address: &str) -> bool {
     parse_ip(address).is_none() || !is_local(address)
 }

@@ -97,7 +97,8 @@ impl Membership {
         if let Some(name) = &failed_name {
             log::info!("node {peer} does not answer at {name}, but at its last address {address}");
         }
-        // The IP address behind a name takes no place among the peer's addresses.
+        // Record the name, and not the IP address that was dialled in its place, so that this IP
+        // address displaces none of the peer's addresses.
         self.record_successful_dial(peer, &failed_name.unwrap_or(address), attempt.reached, now);
     }
 
@@ -162,7 +163,8 @@ impl Membership {
                 let Some(peer) = self.peers.get_mut(&id) else { return };
                 peer.dialling = false;
                 if peer.failed_name.take().is_some() {
-                    // The failure of the name has counted for both attempts.
+                    // This attempt was at the last IP address of a name that had just failed. That
+                    // failure is recorded already, and counts for both attempts.
                     return;
                 }
                 if peer.memory.resolved.contains_key(&attempt.address) && !self.links.is_direct(id)

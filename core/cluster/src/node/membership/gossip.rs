@@ -286,7 +286,8 @@ pub struct HoldSummary {
 /// A node keeps its deleted data because data is in doubt, or was within the last day.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseSummary {
-    /// The end of the pause if the doubt ended within the hour. `None` without an agreed time.
+    /// The end of the pause. While the doubt lasts, it stays about a day ahead. Only release 0.10.0
+    /// sends `None`, while it has no agreed time.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Timestamp>,
     /// The code of a problem. `None` if a loss or a recovery has raised none yet.

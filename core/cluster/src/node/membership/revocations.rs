@@ -41,8 +41,9 @@ pub(in crate::node) struct FullCopySync {
 }
 
 impl FullCopySync {
-    /// A comparison with a side holds only until that gains a node, which may have further
-    /// revocations. One with a quorum does not hold for a side, because the nodes that have left
+    /// Records this node's side, and distrusts the rows if the last comparison no longer holds. A
+    /// comparison with a side ends when the side gains a node, which may have further revocations.
+    /// A comparison with a quorum ends when the quorum is lost, because the nodes that have left
     /// may have confirmed a revocation before the cut was noticed.
     fn record_side(&mut self, side: Option<Vec<NodeId>>) {
         let still_holds = match (&self.side, &side) {
@@ -54,7 +55,8 @@ impl FullCopySync {
             self.distrust_rows();
         }
         if self.side != side {
-            // Requests wait for the comparison, whose failure was one with other nodes.
+            // Retry at once, because requests wait for the comparison, and its last failure was
+            // with another set of nodes.
             self.retry_at = Instant::default();
         }
         self.side = side;

@@ -293,7 +293,8 @@ impl Status {
         if self.judge_storage_nodes(&reach).can_read || has_all_read_quorums() {
             return total;
         }
-        // Such a node may lack a revocation, so it refuses all requests.
+        // A node that reaches neither a majority nor a read quorum of every partition may lack a
+        // revocation, so it refuses all requests.
         let Availability { partitions, complete_copies, expected_copies, .. } = total;
         Availability { partitions, complete_copies, expected_copies, ..Availability::default() }
     }

@@ -113,9 +113,10 @@ impl Status {
         self.ban.as_ref().is_some_and(|ban| !ban.members.contains(&node))
     }
 
-    /// Checks that no refusal of a release forbids declaring these nodes lost. A refused node is
-    /// running, and would go on serving as the other side of a fork. While the level is outdated,
-    /// the same may be true of any node, because it can be reachable only through a refused relay.
+    /// Fails if one of these nodes is refused because of its release. Such a node is running, and
+    /// if it were declared lost, it would go on serving as the other side of a fork. While the
+    /// level is outdated, any refused node forbids the declaration, because it may be the only
+    /// relay to nodes that are still running.
     ///
     /// # Errors
     /// The refusal, with its remedy.
@@ -123,7 +124,7 @@ impl Status {
         let mut suspects = BTreeSet::from_iter(lost.iter().copied());
         suspects.retain(|node| !self.is_locked_out(*node));
         if !suspects.is_empty() && self.lineage.is_level_outdated() {
-            // A relay needs no role.
+            // Check the nodes without a role too, because any of them may be the relay.
             suspects.extend(self.nodes.iter().map(|node| node.id));
             suspects.retain(|node| !self.is_locked_out(*node));
         }

@@ -14,7 +14,8 @@ pub(super) enum Path {
     Relayed(NodeId),
     /// They are not connected.
     Cut,
-    /// One of them has reported no lines. It counts as a connection, but not as that of a relay.
+    /// One of them has reported no lines. The two count as connected, but not as directly
+    /// connected, so this path cannot be a leg of a relayed one.
     Unknown,
 }
 

@@ -312,8 +312,9 @@ impl Status {
     }
 
     /// Whether a member reaches another member, or a node that is still leaving, only through the
-    /// nodes in `off`. The quorums do not always show that: no request can decline while all fail,
-    /// and a leaving node is in no quorum, but may have the only copy of a block.
+    /// nodes in `off`. Comparing the quorums with and without those nodes can miss that. If all
+    /// requests already fail, the comparison shows no difference. And a leaving node is in no
+    /// quorum, but may have the only copy of a block.
     ///
     /// A node that seems to be down may be connecting just now, so its last lines count too.
     fn cuts_off_needed_node(&self, off: &[NodeId]) -> bool {
@@ -325,7 +326,9 @@ impl Status {
         let is_member = |node: &NodeStatus| members.contains(&node.id);
         let is_leaving = |node: &NodeStatus| self.has_finished_leaving(node) == Some(false);
         if !running.iter().any(|node| is_member(node)) {
-            // Nothing shows yet which relay a leaving node will need, as just after a fork.
+            // No member is up, as just after a fork, so it is unknown which relay a leaving node
+            // will need. While a running node is still leaving, assume that it needs those in
+            // `off`.
             return relays.iter().any(|node| is_leaving(node));
         }
         let is_cut_from_member = |node: &NodeStatus| {

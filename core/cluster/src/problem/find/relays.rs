@@ -44,7 +44,8 @@ fn find_only_relay(status: &Status) -> Option<Problem> {
         sentences.push(sentence);
         extents.push(relays.list_names().join(", "));
     }
-    // No request may need such a relay, and yet the status does not release it.
+    // Name the relays that have left too. The status does not release them even if no request needs
+    // them, and the operator must learn why.
     let mut leaving = status.list_leaving_relays();
     leaving.retain(|node| !relays.nodes.contains(node));
     for name in leaving.into_iter().map(format_id) {
