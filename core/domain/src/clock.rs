@@ -48,7 +48,8 @@ struct ClockRow {
     /// For how many seconds of uptime the clock has been in doubt.
     #[serde(rename = "d")]
     doubted_seconds: Option<u64>,
-    /// Only on the only storage node, while its starts are wake-ups. Stored as a [`WakeUpRow`].
+    /// Set only on a cluster's sole storage node, while its starts are wake-ups. Stored as a
+    /// [`WakeUpRow`].
     #[serde(skip)]
     wake_up: Option<WakeUp>,
 }
@@ -80,7 +81,8 @@ impl ClockRow {
     }
 
     fn trusted_now(view: &View, now: Now, wake_up: Option<WakeUp>) -> Self {
-        // A trusted clock that has jumped since the wake-up was either corrected or confirmed.
+        // If the clock has jumped since the wake-up and is trusted again, it was corrected or
+        // confirmed. The wake-up's own clock is then obsolete, so the wake-up is dropped.
         let wake_up = wake_up.filter(|wake_up| !wake_up.has_jumped);
         Self { time: now.wall, boot: view.boot, mono: now.mono.0, doubted_seconds: None, wake_up }
     }
@@ -98,8 +100,8 @@ impl ClockRow {
             }
             wake_up
         } else {
-            // A reboot soon after a wake-up, as for an update, must neither end a lock nor bring
-            // the doubt back at the next wake-up.
+            // A reboot soon after a wake-up, as for an update, keeps that wake-up. Otherwise, it
+            // would end locks early, and the next wake-up would count as the first, and be doubted.
             let recent = self.wake_up.filter(|wake_up| wake_up.is_recent());
             recent.map(|wake_up| wake_up.advance(uptime, now.wall))
         };

@@ -174,7 +174,8 @@ pub async fn rotate_secret(
     overlap_end: Option<Timestamp>,
 ) -> Result<AccessKeyRow, Error> {
     let change = |key: &mut AccessKeyRow| {
-        // The edit checks its result by repeating the change.
+        // Skip a secret that is already set, because the edit repeats this change to check its
+        // result, and a second rotation would replace the previous secret.
         if key.current_secret() != secret {
             let previous = overlap_end.map(|end| (key.current_secret().to_owned(), end));
             let rotation = KeyRotation { secret: secret.to_owned(), previous };

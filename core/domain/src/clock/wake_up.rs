@@ -1,8 +1,9 @@
 //! Recognises a machine that sleeps, such as a backup server that runs for two hours a week.
 //!
 //! A *wake-up* is a start that finds the clock between one and 16 days beyond the previous stop.
-//! One wake-up looks like a jump of the clock. From the second in a row, the node trusts its clock,
-//! because a day of uptime would take it months.
+//! One wake-up looks like a jump of the clock, which the node doubts for a day of uptime. Such a
+//! machine needs months for that much uptime, so from the second wake-up in a row, the node trusts
+//! its clock.
 
 use std::time::Duration;
 
@@ -43,14 +44,14 @@ pub(super) struct WakeUp {
     /// The wall clock is far from `clock`, so the next start is no wake-up.
     #[serde(rename = "j")]
     pub has_jumped: bool,
-    /// A retention lasts until this time has passed it, too. `None` at the first wake-up, whose
-    /// doubt protects the locks, and after a confirmation.
+    /// A retention ends only once both the clock and this time have passed it. `None` after a
+    /// confirmation, and at the first wake-up, where the doubt about the clock protects the locks.
     #[serde(rename = "l")]
     pub lock_time: Option<Timestamp>,
     /// The `lock_time` of the next wake-up: the time of this one, or of a later confirmation.
     #[serde(rename = "n")]
     next_lock_time: Timestamp,
-    /// Adds up over restarts.
+    /// The uptime since the wake-up, summed over restarts.
     #[serde(rename = "u")]
     uptime_seconds: u64,
 }

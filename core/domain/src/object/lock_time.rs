@@ -60,8 +60,8 @@ impl LockTime {
     }
 }
 
-/// Only for choosing the candidates of a deletion, which reads its own time. On a machine that
-/// sleeps, a lock outlasts the agreed time.
+/// Use this only to choose the candidates of a deletion, which then reads its own lock time. On a
+/// machine that sleeps, a lock can last beyond the agreed time, so this time must not end one.
 impl From<AgreedTime> for LockTime {
     fn from(time: AgreedTime) -> Self {
         Self { clock: time.date(), trusted: None }

@@ -78,9 +78,9 @@ pub async fn promote_with_full_scan(
     promote_newest(cx, position, row_key, SearchScope::AllRows).await
 }
 
-/// For a writer whose version may have lost against a concurrent one. If that one is deleted by
-/// now, an older version may have replaced it in the object row. Unless it has, this needs only the
-/// quorums of the consistency mode.
+/// Makes a writer's version current if it has lost against a concurrent version that was deleted
+/// since. An older version may then have replaced that one in the object row. If the object row is
+/// an ordinary write, this needs only the quorums of the consistency mode.
 ///
 /// # Errors
 /// As [`promote_newest_version`]'s.
@@ -95,8 +95,9 @@ pub async fn promote_late_version(cx: &Cx, target: &Target) -> Result<(), PeerEr
 enum SearchScope {
     FromCurrent,
     AllRows,
-    /// All rows, even if the object row is an ordinary write. A copy onto itself ranks below a
-    /// proposal on the same base.
+    /// Searches all rows even if the object row is an ordinary write. If that write copied the
+    /// object onto itself, it ranks below the void proposal on the same base, which must still be
+    /// replaced.
     AfterVoidProposal,
 }
 
@@ -140,8 +141,8 @@ impl CurrentRow {
         self.row.as_ref().is_none_or(|row| row.content == Content::Deleted && row.slot.is_none())
     }
 
-    /// An ordinary write is newer than all versions. That saves the search, which is slow if many
-    /// were deleted.
+    /// Whether the row is from a client's write, and its version still exists. Such a row is newer
+    /// than all versions, so the caller can skip the search, which is slow if many were deleted.
     fn is_ordinary_write(&self) -> bool {
         !self.is_gone && !self.is_absent() && !self.row.as_ref().is_some_and(ObjectRow::is_promoted)
     }
@@ -151,8 +152,8 @@ impl CurrentRow {
         if self.is_absent() {
             return self.is_gone || newest.is_some_and(|row| row.content.meta().is_some());
         }
-        // A long copy or a slow write has arrived late, or a promotion without a claim has hidden a
-        // conditional write.
+        // A version can be newer than the current row if a long copy or a slow write has arrived
+        // late, or if a promotion without a claim has hidden a conditional write.
         let rank = |row: Option<&ObjectRow>| row.map(ObjectRow::version_rank);
         self.is_gone || rank(newest) > rank(self.row.as_ref())
     }
@@ -279,7 +280,8 @@ impl Promoter<'_> {
         }
         let is_void = |row: &ObjectRow| plan.void.iter().any(|void| void.is_same_version(row));
         let base = match proposal {
-            // Too few replicas have accepted the void promotion, so its writer has not written it.
+            // The claim has found no proposal, so too few replicas have accepted the void promotion
+            // for its writer to write it. It needs no replacement.
             None if !plan.is_outdated => return Ok(RoundEnd::Done),
             None => current,
             Some(_) if !is_completable => return Ok(RoundEnd::Blocked),
@@ -291,8 +293,8 @@ impl Promoter<'_> {
             Proposal { row: row.with_base(base.as_ref()), payload, manifest: Vec::new() };
         match register.propose(ballot, &proposal, Vec::new()).await {
             ProposalOutcome::Accepted if plan.current.is_gone => {
-                // Whoever deletes the successor finds the deleted base, too, and places a row after
-                // this one.
+                // No need to check that the successor still exists. If it is deleted meanwhile, its
+                // deleter finds the deleted base too, and places a row after this one.
                 write_row(cx, target, &proposal.row, proposal.payload, Vec::new()).await?;
             }
             ProposalOutcome::Accepted => drop(write_unless_void(cx, target, proposal).await?),
@@ -360,7 +362,8 @@ async fn write_unclaimed(
     plan: Plan,
 ) -> Result<(), PeerError> {
     let (row, payload) = build_row(cx, plan.current.row.as_ref(), ballot, plan.successor);
-    // The field marks proposals and the rows that complete them, and this row has no proposal.
+    // Clear `promoted`, because it marks proposals and the rows that complete them, and this row
+    // has no proposal.
     let row = ObjectRow { promoted: None, ..row };
     let mut guards = Vec::new();
     if quorum::has_single_replica(cx.view(), target.position) && !row.is_final_tombstone() {

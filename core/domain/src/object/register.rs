@@ -208,7 +208,8 @@ impl RowRegister<'_> {
         let alive = Guard::NotDeleted { table: Table::Bucket, key: target.bucket.0.to_vec() };
         // The bucket's rules were checked when the replicas accepted the row.
         let target = &Target { rules_stamp: None, ..target.clone() };
-        // The row takes effect even if this write fails, so no replica has to be spared.
+        // An accepted row takes effect even if this write fails. So it is a plain write, and not
+        // one for a client, which would keep a failing write away from some replicas.
         let send = |guards| {
             let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.clone()) };
             quorum::write(cx, target.position, batch)

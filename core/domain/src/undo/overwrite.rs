@@ -13,12 +13,12 @@ impl Rule<'_> {
     /// The `since` of an undo that brings back the predecessor of `contents`. `None` if the
     /// contents have replaced nothing, or did so before [`Rule::horizon`].
     ///
-    /// Only the first sighting of the contents counts. An undo writes earlier contents again, and
-    /// the time of that write would bring the ciphertext back.
+    /// Only the first sighting of the contents counts. An undo after a ransomware attack writes the
+    /// original contents again, and the time of that write would bring the encrypted ones back.
     pub fn find_overwrite(&self, record: &KeyRecord, contents: &Meta) -> Option<Timestamp> {
         let has_other_contents =
             |sighting: &Sighting| sighting.row.content.meta().is_some_and(|meta| meta != contents);
-        // Most keys end here, so a large bucket costs no more than before.
+        // Most keys never had other contents, so this check keeps large buckets cheap.
         if !record.sightings.iter().any(has_other_contents) {
             return None;
         }
