@@ -1,5 +1,5 @@
 //! Refuses the extensions of MinIO that would otherwise succeed without their effect. Programs also
-//! send them where they have none, and these requests pass.
+//! send these headers where MinIO would ignore them, and such requests pass.
 
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
@@ -43,7 +43,8 @@ pub(crate) fn check_archives(
     bucket: Option<&ResolvedBucket>,
 ) -> Result<(), S3Error> {
     if request.op == Operation::PutObject && is_set(request, UNPACK_HEADER) {
-        // A restore or an import repeats the stored metadata of an object that stayed an archive.
+        // A restore or an import passes, because it only repeats the stored metadata of an object
+        // that was never unpacked.
         let is_restore = bucket.is_some_and(|bucket| bucket.ignores_policy);
         if !is_restore && request.header(IMPORT_HEADER).is_none() {
             return Err(unsupported_error("Unpacking an archive", UNPACK_HEADER));

@@ -67,7 +67,8 @@ impl RequestValues for PolicyContext<'_> {
     }
 
     fn knows_source_ip(&self) -> bool {
-        // Without the option, the peer may be a proxy, whose address is usually a private one.
+        // Without `trusted_proxies`, the address counts as unknown. The peer may be a proxy, whose
+        // private address would make every client look like a local one.
         self.config.trusted_proxies.is_some()
             && self.budget.spend(self.source_len(&ConditionKey::SourceIp)).is_some()
             && resolve_client(&self.request.head, self.config).0.is_some()

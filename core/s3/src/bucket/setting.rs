@@ -199,8 +199,8 @@ pub(super) async fn store_setting<S: Setting>(
         let date = if S::GUARDS_WRITES { row.change_time(now) } else { now };
         let field = S::field_mut(row);
         check_revision(call, &field.value, &value)?;
-        // A concurrent request that has replaced this value counts as the later one. Otherwise,
-        // this one would end in a conflict.
+        // The edit may repeat this change. If a concurrent request has replaced the value by then,
+        // that request counts as the later one. Setting the value again would end in a conflict.
         let is_replaced = written_at.is_some_and(|written_at| field.at > written_at);
         // A revision that still matches shows that the edit is missing, whatever came in between.
         if !is_replaced || call.request.header(IF_REVISION_HEADER).is_some() {

@@ -74,8 +74,9 @@ pub(crate) fn needs_reread(
         && failed.replace(version) != Some(version)
 }
 
-/// The context for the next read of an object's row. One replica would repeat a stale row, whose
-/// data may be dropped, and the error would pass for damage.
+/// The context for the next read of an object's row. After a failure, the read must be fresh. A
+/// single replica would return the same stale row, whose data may be dropped, and the error would
+/// look like damage.
 pub(crate) fn choose_reader(cx: &Cx, failed: Option<VersionId>) -> Cx {
     if failed.is_some() { cx.for_fresh_reads() } else { cx.clone() }
 }

@@ -113,8 +113,9 @@ fn check_retention(cx: &Cx, call: &S3Call, retention: Retention) -> Result<(), S
     )
 }
 
-/// By a slow clock, the retention would end early. By a fast one, it would last too long, and
-/// nobody can shorten it in compliance mode.
+/// The default retention from now on. If other storage nodes are connected, one of them must
+/// confirm this node's clock. With a slow clock, the retention would end early. With a fast one, it
+/// would last too long, and nobody can shorten it in compliance mode.
 fn begin_default_retention(
     cx: &Cx,
     call: &S3Call,

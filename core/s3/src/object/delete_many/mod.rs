@@ -147,8 +147,8 @@ impl DeletionRun<'_> {
         Ok(())
     }
 
-    /// The page is in the history at its end, so that an undo finds it even if the request takes
-    /// minutes, or never ends.
+    /// Deletes a page, and records it in the history at once, so that an undo finds it even if the
+    /// request takes minutes, or never ends.
     async fn run_page(&mut self, page: &[&Deletion<'_>], method: Method) -> Result<(), S3Error> {
         let Self { cx, call, .. } = *self;
         let record = |Deletion { entry, .. }: &Deletion<'_>, error: Option<&S3Error>| {
@@ -158,7 +158,8 @@ impl DeletionRun<'_> {
         let results = match Box::pin(self.delete_page(page, method)).await {
             Ok(results) => results,
             Err(error) => {
-                // Any of its keys may be deleted.
+                // Record all keys of the page, because any of them may be deleted despite the
+                // error.
                 page.iter().for_each(|deletion| record(deletion, Some(&error)));
                 return Err(error);
             }
