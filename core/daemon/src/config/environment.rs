@@ -117,7 +117,8 @@ pub fn apply_environment(
     Ok(())
 }
 
-/// A container that has run MinIO before would otherwise lack its buckets or its key unexplained.
+/// Warns of variables of MinIO that have no effect. A container that has run MinIO before would
+/// otherwise lack its buckets or its key, with no explanation.
 fn warn_of_ignored_variables(variables: &[(String, String)]) {
     for (name, _) in variables.iter().filter(|(_, value)| !value.is_empty()) {
         let advice = match name.as_str() {

@@ -113,7 +113,8 @@ impl HeldBucket {
         let mut copies = Vec::new();
         for HeldVersion { row_key, row, .. } in held {
             copies.push((row_key.clone(), row.clone()));
-            // The row of the current version may have been handed over alone.
+            // Derive the version row from the object row, because the version row may have been
+            // handed over while the object row was held back.
             copies.extend(row.to_version_row(row_key, false));
         }
         KeyRows::merge(&key::object(self.origin, shard, key), copies)

@@ -221,8 +221,9 @@ fn is_declared_gone(status: &Status) -> bool {
     sides.any(|side| side.lineage.is_left_out(status.node))
 }
 
-/// A new node has no layout, and takes that of the first node to connect. At the address of a
-/// predecessor, that can be a node from which the inviting one has split.
+/// Whether the inviting node is on another side of a fork. That can happen because a new node has
+/// no layout, and takes that of the first node to connect. At the address of a predecessor, this
+/// can be a node from which the inviting one has split.
 pub fn is_split_from(status: &Status, inviter: NodeId) -> bool {
     let mut other_sides = status.fork.iter().flat_map(|fork| fork.sides.iter().skip(1));
     other_sides.any(|side| side.nodes.contains(&inviter))

@@ -26,7 +26,7 @@ pub fn find_origin(rows: &dyn Snapshot) -> Result<Origin, String> {
     let origin = rows.get(Table::Meta, ORIGIN_KEY).map_err(describe)?;
     let origin = table::decode_optional::<OriginRow>(Table::Meta, origin).map_err(describe)?;
     if let Some(cluster) = origin.and_then(|origin| origin.cluster) {
-        // A start replaces the marker of a snapshot by the record of lost rows.
+        // Check both, because a start replaces the marker of a snapshot by the record of lost rows.
         let is_restored = rows.get(Table::Meta, COPY_MARKER_KEY).map_err(describe)?.is_some()
             || read::has_lost_rows(rows).map_err(describe)?;
         return Ok(Origin { cluster: Some(cluster), is_restored });
