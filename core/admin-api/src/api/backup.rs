@@ -88,7 +88,8 @@ impl BackupDeletion {
         let dir = self.dir.as_deref().map_or("DIR".to_owned(), quote);
         match self.restore_run {
             0 => format!("mews backup find {dir} {}", quote(&format!("{}/", self.bucket))),
-            // The bucket itself could take old versions only on top of its current ones.
+            // Restore into a new bucket, because in the bucket itself the old versions would end up
+            // on top of the current ones.
             run if self.is_purge() => {
                 let bucket = quote(&self.bucket);
                 let copy = self.name_copy();

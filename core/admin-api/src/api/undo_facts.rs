@@ -90,7 +90,8 @@ impl UndoFact {
         self.add_part(UndoPartKind::Time, time)
     }
 
-    /// Never "the original contents": an attack may have begun before the period.
+    /// Names the time, and never says "the original contents", because an attack may have begun
+    /// before the period.
     fn add_return_to_start(self, request: &UndoRequest) -> Self {
         self.add_text(" The contents as of ")
             .add_part(UndoPartKind::ExactTime, &request.since)
@@ -252,7 +253,7 @@ impl UndoSums {
         let fact = UndoFact::new(kind, format!("Overwritten in this period{also}: {amount}."));
         Some(match (request.overwrite, request.as_deleted) {
             (false, _) => fact,
-            // Each object has its own time.
+            // With `as_deleted`, each object returns to a different time, so none is named.
             (true, true) => fact.add_text(" The earlier contents will be restored."),
             (true, false) => fact.add_return_to_start(request),
         })

@@ -78,8 +78,8 @@ impl OverwriteHour {
         }
     }
 
-    /// Such as `photos-20260131-120000-250`. A fast attack needs several times within one second,
-    /// and each of them needs an empty bucket.
+    /// A name such as `photos-20260131-120000-250`. It includes the milliseconds, because a fast
+    /// attack may need several undos with times within one second, and each needs an empty bucket.
     fn name_new_bucket(&self, source: &str) -> String {
         let (day, time) = self.first.split_once('T').unwrap_or_default();
         let (time, fraction) = time.split_once('.').unwrap_or((time, "000"));
@@ -101,7 +101,8 @@ pub struct KeptOverwrites {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct HourSum {
     hour: OverwriteHour,
-    /// The objects that the page with the key had in this hour. The busiest page gives the key.
+    /// The number of objects in this hour on the page that has supplied the example key. A page
+    /// with more objects replaces that key.
     key_weight: u64,
 }
 
