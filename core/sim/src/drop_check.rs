@@ -4,8 +4,16 @@
 //! * After a commit that drops data, no write quorum may have a row that refers to that data.
 //! * After the unlink of a block's last sound file, the same holds for all data that lists the
 //!   block and is not dropped. Data that the simulator has dropped wrongly on purpose counts as not
-//!   dropped for as long as expiry must pause (`wrong_drops`). Data no longer lists a block once a
-//!   loss has taken that line of its list from all hosts.
+//!   dropped for as long as expiry must pause (`wrong_drops`).
+//!
+//! The checks read the disks of all hosts, including those that are off. They excuse three cases:
+//!
+//! * After a loss or during a fork, an old row may refer to data that was rightly dropped. Only the
+//!   first drop of that data is checked, because the later ones merely copy it.
+//! * A host that has yielded in a fork, or has an old database, drops only its own copy. That drop
+//!   is checked if it reaches a present holder.
+//! * A loss may take a line of a block list from all hosts. No store can then tell that the data
+//!   needs that block, so its unlink is excused, unless the data was dropped wrongly on purpose.
 
 mod wrong_drops;
 

@@ -1,5 +1,10 @@
 //! Checks that each block of a readable object has a live reference. Without one, the object still
 //! reads, but no node keeps, fetches or misses its block.
+//!
+//! The check applies whenever a cluster has settled. Sides whose layouts share no node are checked
+//! separately. In a run with an operator, the nodes get a minute to restore a reference. If the
+//! reference has a tombstone, they get twice the tombstone delay, because the tombstone must be
+//! collected first. A file of the block must survive that wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 

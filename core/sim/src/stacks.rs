@@ -4,6 +4,9 @@
 //! top of the stack at some moment of its request. So there must be a version that fits the answer,
 //! that may exist during the request, and that no other version covers throughout. A request
 //! without an answer may take effect at any later time.
+//!
+//! In the mode `degraded`, a read may miss a write, so only the final state of these keys is
+//! checked.
 
 use std::collections::BTreeMap;
 

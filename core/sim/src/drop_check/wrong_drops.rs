@@ -4,6 +4,9 @@
 //! Otherwise the check would pass whenever no node notices the drop. Nothing expires during a
 //! recovery, the drop must then become a problem, and that problem lasts until the operator accepts
 //! the loss.
+//!
+//! The check covers only runs with the default undo period and ample disks, and without cuts or
+//! wiped nodes (`swarm::recoveries`).
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,17 @@
 //! A deleted object may return only if the nodes that have acknowledged its deletion were lost,
 //! restored or forked off, or if the operator has asked for it.
+//!
+//! In a settled cluster, no holder may have a deleted object or version as the newest row. These
+//! cases are excused:
+//!
+//! * A write quorum of the holders was lost, restored or forked off, so all nodes that knew of the
+//!   deletion may be gone.
+//! * Nodes have continued alone under a layout that then loses against another of the same version.
+//!   They count as forked off, but only for deletions that are older than the life of a tombstone.
+//! * The operator has restored held rows or kept data of the key.
+//! * No write quorum had the object, so its deletion may have written nothing.
+//! * A restoration of kept data had copied a version before that version was deleted by its ID. The
+//!   copy has another ID, and stays.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,5 +1,15 @@
 //! The end of both operators' runs: the replicas must converge, and each object must have all its
 //! copies.
+//!
+//! They get two hours after the last remedy. A month later, no work may be queued either. These
+//! cases are excused:
+//!
+//! * The retry for a tombstone that is already collected may take one more day.
+//! * If the reference of a listed block still has a tombstone after the two hours, they begin again
+//!   a day later, once. The next attempt to collect the tombstone can be that far away.
+//! * A block of which no disk has a file need not be fetched. The ledger judges its loss.
+//! * A node that was called lost keeps its rows. It must become drained, unless the cluster has
+//!   fewer copies than before.
 
 use std::time::Duration;
 

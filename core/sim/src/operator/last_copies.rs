@@ -1,5 +1,20 @@
 //! Checks each deletion when it happens: the last copy of a write that the ledger owes must not go.
 //! A check at the end would miss the loss after a later overwrite, or blame a later mishap for it.
+//!
+//! The check follows each commit that removes or replaces rows, each unlink, and each wiping of a
+//! drained node. A write has a copy while each of its pieces is on some disk. Held rows,
+//! quarantined files and files without a reference count too, because each of them can still be
+//! brought back.
+//!
+//! Only these events excuse a write:
+//!
+//! * A loss of disks, or a deletion whose plan names the key, if the write had a copy just before
+//!   it and has none afterwards. If a plan refers to `mews node held` for more keys, those count as
+//!   named once the operator has read them.
+//! * A discard of held references, if it takes the last file of an object that is not published.
+//!   Its plan warns of such data, but cannot name the object.
+//! * `mews layout recover`, or the removal of destroyed nodes, if the key reverts to kept data. The
+//!   remaining nodes must lack a part of the write, and no lost node may have a row of its key.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! The writes of the operator's client, and what the cluster still owes for them.
+//!
+//! The cluster *owes* the last acknowledged contents of each key, and each acknowledged version. A
+//! *debt* is one such key or version. After a loss of nodes, a new version that restores kept data
+//! may be current. The versions that it covers are then still owed by their IDs.
 
 use std::{collections::BTreeMap, fmt};
 

@@ -8,6 +8,10 @@
 //! confirmed deletion excuse only the writes whose last copy they have destroyed (`last_copies`).
 //! Deleted objects stay deleted (`deletions`), and the replicas converge (`ending`). What only lost
 //! nodes had is readable or named (`stranded`).
+//!
+//! With `operator = yes`, this operator replaces the random faults. `moves = cut, recover, mend`
+//! fixes its moves, `operator_client` chooses the requests of its client, and `recoveries = yes`
+//! adds the moves of `recoveries`.
 
 pub mod careful;
 mod client;

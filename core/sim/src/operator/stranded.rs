@@ -4,6 +4,11 @@
 //!
 //! The ledger cannot check this, because it owes only the last write of a key. These obligations
 //! come on top of the ledger's, and excuse none of them.
+//!
+//! In a *fire*, all nodes but one fail just after writes that the survivor has missed, or whose
+//! blocks it lacks. A loss of disks ends the obligations. So does a layout without the survivor, or
+//! a role for a burnt node before its hand-over. A change of a key after the return ends those for
+//! that key, except for its versions.
 
 use std::collections::BTreeSet;
 

@@ -4,6 +4,18 @@
 //! strike any host. Lasting damage strikes only the *victims*, which are fewer than the copies. The
 //! first victim may lose any row, because a write quorum has another host. Every other row or block
 //! is damaged only if a host that is no victim has it.
+//!
+//! The checkers allow for three effects of damage:
+//!
+//! * Once two databases are damaged, a request may get the 500 that names damaged metadata wherever
+//!   it may get a 503.
+//! * A listing may show a placeholder for an object whose sound rows it cannot reach
+//!   (`rotten_listings`).
+//! * The payload of a small object may outlive its damaged row, because the write that replaces the
+//!   row cannot find the payload.
+//!
+//! Bits flip only in the values of rows, and not in their keys. The header of the database and its
+//! list of tables stay sound.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

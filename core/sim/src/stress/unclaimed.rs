@@ -1,5 +1,9 @@
 //! The operator's repairs, which free unclaimed data, and the checks against leaks before and after
 //! them.
+//!
+//! After the repairs, no row may be left over, and a week later no quarantined file. A run without
+//! faults must leave nothing even before the repairs, except for the rows that resharding has
+//! copied twice.
 
 use std::time::Duration;
 

@@ -3,6 +3,16 @@
 //!
 //! The modules add an owner and a world, who act between and during runs. [`checks`] has what must
 //! hold then.
+//!
+//! A *story* is a sequence of their actions and of commands. A *chapter* is a few steps that put
+//! one property at stake. One test plays each chapter by itself, with each kill at its worst
+//! moment. A seed plays two chapters, inserts random steps, and varies the moments.
+//!
+//! The stories need neither root nor code in the programs. A proxy holds back a request of `mews`,
+//! and preloaded libraries move the clock, fill the backup's disk and kill runs.
+//!
+//! They cover only a single node, and a backup disk that keeps letter case. Nobody acts during a
+//! restore.
 
 mod access;
 mod backups;

@@ -1,5 +1,11 @@
 //! Cuts the power of daemons and their disks. Unlike a kill, that also loses what the kernel and
 //! the disks have not flushed.
+//!
+//! After each cut, a node must start unaided, and each key must have its last acknowledged write or
+//! a whole unanswered one.
+//!
+//! The disks honour each flush, and never tear a sector of 4 KiB. The first start of a store and
+//! the file system's own recovery are not cut. The timing is real, so no seed repeats a run.
 
 use std::{
     fs,

@@ -1,4 +1,20 @@
 //! The operator follows a choice of `mews fix`, and checks that it is not advised again.
+//!
+//! Two minutes after the success or refusal of a step, no node may offer it. These cases are
+//! excused:
+//!
+//! * Machines or layouts have changed since, or a cut or rival bans separate the two nodes.
+//! * The step was refused within 20 s of a failure or a restart, or while its node had admitted a
+//!   peer that had yet to admit the node. The operator then tries again, which counts as a step.
+//! * A deletion of lost objects is advised again after a read or a fetch has found another one, or
+//!   after a restoration, whose objects may need the same lost blocks.
+//! * Unreadable objects are reported again after another pass of the repair `objects`, as the plan
+//!   says.
+//! * A restoration is advised again for rows that were not held at the first one, or after a
+//!   discard.
+//!
+//! A node must also refuse a plan if the layout version or the running nodes have changed since the
+//! plan was shown.
 
 use std::{collections::BTreeSet, time::Duration};
 

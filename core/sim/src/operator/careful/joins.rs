@@ -1,4 +1,8 @@
 //! Invitations, and the machines that run their join lines.
+//!
+//! A join may fail if a mishap or a ban has followed its invitation, if the inviting node had not
+//! yet heard of an earlier ban, or if two invitations compete for one place. Any other failed join
+//! fails the run.
 
 use std::collections::BTreeSet;
 

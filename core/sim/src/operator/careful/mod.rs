@@ -4,6 +4,23 @@
 //! **The property:** after any mishaps, a bounded number of steps leads to the wanted copies and
 //! zones, and no problem. Nothing is lost that was not named first. No step reports success and is
 //! then advised again. On the way, the operator tries out what the status promises (`promises`).
+//!
+//! A *mishap* is an accident that the operator must cure. With `bad_day = yes`, the seed chooses
+//! the cluster and its mishaps. A scenario can fix them:
+//!
+//! ```text
+//! sites = aabC           # a node for each letter, at that site; capitals are gateways
+//! open_sites = c         # the other sites are behind NAT
+//! mishaps = destroy, cut
+//! ```
+//!
+//! These cases are not simulated:
+//!
+//! * One storage node always survives, because otherwise only a backup helps.
+//! * A run has either a theft or a wrong `mews layout recover`, because a ban locks out the nodes
+//!   that were wrongly called lost.
+//! * A join obeys NAT and cuts, but its first request does not use the wire protocol.
+//! * The operator makes the calls of `mews fix` without running its loop, which has its own tests.
 
 mod answers;
 mod attempts;

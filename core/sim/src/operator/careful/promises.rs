@@ -1,5 +1,26 @@
 //! Tries out what the status says. It reads only the answers of the Admin API, and never calls the
 //! code behind them.
+//!
+//! * **A. Promises are true.** A node or zone that `survival` does not name loses power. Within a
+//!   minute, each object must be read, and each remaining node must take a write. The disks must
+//!   have each object in the promised number of zones.
+//! * **B. What fails is a problem.** A request that fails for a minute must have a problem as its
+//!   cause. If the remedy is to wait, waiting must cure it.
+//! * **C. No step does harm.** Requests that were served before a join, a removal, a change of the
+//!   copies or the advice to switch a node off must be served within a minute after it.
+//! * **D. No fault, no problem.** A new cluster has only the problems of its setup. A month after
+//!   the cure, only lost objects may be a problem.
+//!
+//! The checks excuse the limits that the manual names:
+//!
+//! * A removed node may stop serving.
+//! * For 20 s after a failure, no node knows of it, so A and C are not tried then.
+//! * C does not apply to `mews layout apply`, which only warns.
+//! * B skips the objects whose loss the operator has accepted by name. A reported loss counts as a
+//!   cause, but only of failed reads.
+//! * `held-rows` may first appear during a trial of A. The operator then answers it.
+//! * A skips the objects that only the other side of a fork has, until that side has handed them
+//!   over.
 
 use std::{collections::BTreeMap, time::Duration};
 

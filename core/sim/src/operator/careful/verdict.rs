@@ -1,4 +1,9 @@
 //! What must hold after the cure, by the disks and by the operator's own records.
+//!
+//! The disks must have the wanted copies, in the wanted zones unless the operator has accepted
+//! fewer. A problem or a plan must have told of each loss, and `mews lost` must list each
+//! unreadable object. A loss during a fork needs no such notice, because only the other side might
+//! know of it.
 
 use std::sync::Arc;
 

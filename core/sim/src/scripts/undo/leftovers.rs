@@ -1,5 +1,8 @@
 //! The end of a run: without holds, no upload, intent, reference, block or row of the trash may be
 //! left over.
+//!
+//! After a crash, a failed request or moved rows, unclaimed data may rightly remain. Only then do
+//! the operator's repairs run before the search.
 
 use std::time::Duration;
 

@@ -7,6 +7,14 @@
 //!
 //! The verdict rests on S3, the Admin API and the checker's own ledger. A scenario selects a script
 //! with `undo =`.
+//!
+//! | `undo =` | story |
+//! |---|---|
+//! | `yes` | an accident, up to four days with faults, and an undo amid further faults |
+//! | `until` | the same, with deliberate changes after the accident (`aftermath`) |
+//! | `menu` | a slow wipe, whose undo takes its times from the menu (`menu`) |
+//! | `attacks` | ransomware (`attacks`) |
+//! | `four-hosts`, `speed` | undos without faults (`fixed`) |
 
 mod aftermath;
 mod attacks;

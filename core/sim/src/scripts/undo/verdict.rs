@@ -1,4 +1,17 @@
 //! Decides whether a key is in a state that the property allows after an undo.
+//!
+//! A key must have its last object from before the accident. An object is *old* if it is older than
+//! a day, or if versioning keeps it. A *young* one may be missing from all daily snapshots, and so
+//! depends on the trash. These cases are excused:
+//!
+//! * After a tight disk, the undo may name an old object as lost, unless the object is small enough
+//!   to need no block.
+//! * If the undo reports gaps on two nodes, of which one may instead be off, a young object may be
+//!   named, or return with earlier contents.
+//! * With such gaps, a deliberate deletion may be undone once its tombstone or delete marker can be
+//!   gone. An old object may then be missing, but only after two days and a tight disk.
+//!
+//! At most one node loses its disks, so a lost holder excuses nothing.
 
 use mews_core::admin_api::api::OmissionReason;
 

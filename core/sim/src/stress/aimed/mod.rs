@@ -1,6 +1,24 @@
 //! Clients that aim at the guards which stop a deletion. Beside the ordinary clients, they send
 //! requests that race with each other, at random hosts and times. Each round has its own key in a
 //! bucket of its own, so the verdict needs no timeline.
+//!
+//! Ordinary clients almost never make such a guard refuse. In the end, each acknowledged version
+//! must be listed, and each listed one must have its bytes. A planted fault forges only the answer
+//! on which its guard relies, and random seeds must then find the loss.
+//!
+//! | scenario | the guard refuses because | guard in `job` | planted fault |
+//! |---|---|---|---|
+//! | `twin-versions` | another version needs the data | `gc::drop_replaced` | twin-version |
+//! | `raced-completions` | the object uses the part | `gc::upload_cleanup` | used-part |
+//! | `raced-completions` | the upload was completed | `gc::drop_replicated` | hidden-completion |
+//! | `restored-intents` | the interrupted write has succeeded | `gc::drop_replicated` | old-intents |
+//! | `hasty-purges` | a node has the block | `block::purge` | denied-block |
+//!
+//! In `resent-parts-on-two-copies`, only a holder outside the read quorum names the part.
+//!
+//! Two guards of `gc::upload_cleanup` apply only if a job from a time of several holders runs on
+//! the only holder that the remembered layouts name. No seed gets there, so the test
+//! `sole_holder_keeps_referenced_data_despite_queued_drop` covers them.
 
 pub(crate) mod backups;
 mod purges;

@@ -1,4 +1,8 @@
 //! Property B: a restore gives nobody more access, unless told.
+//!
+//! Nobody may read more than before, even after `--overwrite --yes` or a kill, unless the store is
+//! new or the command has `--allow-access`. Even then, an object that was always private must get
+//! no access from a later setting.
 
 use super::{
     checks::{Outcome, Property, Violation},

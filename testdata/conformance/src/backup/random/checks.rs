@@ -1,5 +1,19 @@
 //! What must hold after each command. The checks see the exit code, the files of the backup, and
 //! S3. [`super::access`] has the check of property B.
+//!
+//! * **A.** No last copy leaves the backup while the node reports a wrong clock or a loss, after a
+//!   rollback, or before `--keep` has truly passed. Objects that have vanished with most of a
+//!   bucket or of its versions stay until the owner agrees.
+//! * **C.** After exit code 0, the backup or the store has each object with the right bytes, even a
+//!   renamed or lost one.
+//! * **D.** After another exit code, all objects but the bad ones have arrived, and no older
+//!   version has become current.
+//! * **E.** A run with a sound store and disk exits with 0. Ordinary use raises no question.
+//! * **F.** Until the owner agrees, the restore command of a question brings back the missing
+//!   objects of its run. If the bucket is public, has other contents or belongs to another key by
+//!   then, the same command with `--to` does.
+//! * **G.** A restore as of a time writes no content from after that time. With `--overwrite` and
+//!   exit code 0, it also leaves none in the keys of its run.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,9 @@
 //!
 //! **The property:** a plan counts each key that keeps ciphertext, unless it reports a gap. An
 //! operator who knows ciphertext on sight, and uses only printed times, gets every object back.
+//!
+//! Gaps on two nodes, or a gap before the period, excuse both parts if a plan reports them. Only a
+//! flood of overwrites may cause a gap, and all clocks are right.
 
 mod attacker;
 mod changes;
