@@ -148,7 +148,7 @@ impl Stress {
         if plan.disasters.iter().any(|disaster| Disaster::AT_START.contains(disaster)) {
             plan.options.engine = Engine::Redb;
         }
-        // Disasters may permanently remove the only relays.
+        // A run with disasters has no NAT, because they may permanently remove the only relays.
         plan.network.has_nat &= plan.disasters.is_empty();
         let mut clients = Clients::new(plan.workload.clone(), rng.child());
         let block = plan.workload.block_size;
@@ -204,7 +204,8 @@ impl Stress {
             // After a long outage, a removed host may begin its hand-over only now, and ask about
             // old rows.
             let has_wiped = self.wipe_unconfirmed_hosts(Duration::ZERO)?;
-            // Such a host may also have got its role back while it held rows.
+            // Such a host may also have got its role back while it held rows. It is a member then,
+            // so discard those rows instead of wiping it.
             let has_discarded = self.discard_held_rows();
             if !has_wiped && !has_discarded {
                 return Err(error);

@@ -160,7 +160,8 @@ fn metadata_disk_that_another_program_keeps_full_is_full_not_hung() {
     let observer = thread::spawn(move || {
         let mut status = String::new();
         wait_until("no commit waits for space", || {
-            // Each deletion needs a commit, and may get no answer.
+            // Each deletion needs a commit. It may get no answer, so it runs in a thread of its
+            // own.
             thread::spawn(move || signed::try_send(address, "DELETE", "object", b"").is_ok());
             status = read_status(&folder);
             status.contains("is full") || status.contains("hung")

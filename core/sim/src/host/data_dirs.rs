@@ -70,7 +70,7 @@ impl Host {
             world.trace.record(world.now, format_args!("blocks stay stashed: {error}"));
         }
         for (index, dir) in dirs.iter().enumerate() {
-            // A real trial would hang with its disk.
+            // A hung disk gets no trial write, because a real one would hang with it.
             if disk.find_dir_fault(&dir.path) != Some(DirFault::Hung) {
                 process.files.run_trial_if_due(index, now.mono, &trial);
             }

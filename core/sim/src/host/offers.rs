@@ -156,7 +156,8 @@ impl Host {
             return;
         }
         let dirs = self.list_data_dirs();
-        // A tiny disk can lack the room for a block although most of it is free.
+        // A tiny disk can lack the room for a block although most of it is free, so that counts as
+        // tight too.
         let block = u64::from(self.options.config.block_size);
         let lacks_room = |space: Space| is_tight(space) || space.available < block;
         // The second measurement shows a hidden quota.

@@ -14,7 +14,8 @@ use crate::world::World;
 pub(crate) enum DropOccasion {
     /// The recovery of lost rows in the process with this number.
     Recovery(u64),
-    /// Only the first hand-over of a lost node is followed by checks of the objects.
+    /// The hand-over of a lost node. It causes one drop in a run, because only the first hand-over
+    /// is followed by checks of the objects.
     HandOver,
 }
 
@@ -62,7 +63,8 @@ impl Host {
         self.wrong_drops.due.take()
     }
 
-    /// Without this call, the next run of the job tries again. The first may find no live data.
+    /// Records that this occasion has had its drop. Until then, each run of the job tries again,
+    /// because the first one may find no live data.
     pub(crate) fn note_wrong_drop(&mut self, occasion: DropOccasion) {
         self.wrong_drops.used.push(occasion);
     }

@@ -126,7 +126,8 @@ impl Operator<'_> {
             self.wait(SECOND)?;
         }
         self.ledger.is_versioned = true;
-        // As the manual asks, so that no node is unaware of the change.
+        // Wait as the manual asks, so that each node knows of the versioning before the first
+        // write.
         self.wait(2 * MINUTE)
     }
 
@@ -215,7 +216,8 @@ impl Operator<'_> {
             4 => self.choose_source().map_or(plain, Change::Copy),
             _ => plain,
         };
-        // The checks tell the writes of a key apart by their lengths.
+        // The checks tell the writes of a key apart by their lengths, so a change whose length the
+        // key has had becomes a longer PUT.
         while let Some(size) = change.body().as_ref().map(Body::size)
             && self.ledger.list_writes(key).iter().any(|write| write.size() == Some(size))
         {
@@ -265,7 +267,8 @@ impl Operator<'_> {
     ) -> Result<(), String> {
         let index = self.ledger.begin_write(key, change.body());
         self.fire.iter_mut().for_each(|fire| fire.note_change(key));
-        // The new contents may replace the old ones before the answer.
+        // The new contents may replace the old ones before the answer, so the check of last copies
+        // must accept them from now on.
         self.watch_debts()?;
         let response = self.send_change(host, key, change);
         let is_acknowledged = response.is_some();
@@ -386,7 +389,7 @@ impl Operator<'_> {
         {
             let abort = ClientRequest::Abort((*key).to_owned(), upload.to_owned());
             let status = self.call_despite_resets(host, &abort)?.head.status;
-            // An earlier try may have succeeded.
+            // 404 is right too, because an earlier try may have aborted the upload.
             if ![204, 404].contains(&status) {
                 return Err(format!("host {host} answers {abort:?} with {status}"));
             }
@@ -409,8 +412,9 @@ impl Operator<'_> {
         (response.head.status / 100 == 2 && !is_error).then_some(response)
     }
 
-    /// The network of some seeds keeps breaking connections, and a client repeats a request that
-    /// gets 503. A download that fails after its head cannot get that status, and is aborted.
+    /// Sends a request, and repeats it as an SDK would if a broken connection may have failed it.
+    /// The network of some seeds keeps breaking connections. Such a failure is a 503, or a download
+    /// that is aborted after its head.
     pub(super) fn call_despite_resets(
         &mut self,
         host: usize,
@@ -420,7 +424,8 @@ impl Operator<'_> {
             let began = self.stress.cluster.world.now;
             let response = self.stress.call(host, request)?;
             let has_failed = response.head.status == 503 || !response.complete;
-            // The nodes may still have been reconnecting when the request began.
+            // A break up to a second before the request also excuses its failure, because the nodes
+            // may still have been reconnecting.
             let last_reset = self.stress.cluster.world.last_reset;
             if !has_failed || last_reset.is_none_or(|at| at.after(SECOND) < began) {
                 return Ok(response);

@@ -243,7 +243,7 @@ impl Operator<'_> {
                 vec![ChoiceKind::Leave, ChoiceKind::NewAddress, ChoiceKind::DeleteObjects];
             // Its plan names the nodes whose objects it may destroy.
             avoided.push(ChoiceKind::FreeUnclaimed);
-            // No node carries it out.
+            // An export is no step that a node could take.
             avoided.push(ChoiceKind::Export);
             let can_restore = remedy.choices.iter().any(|it| it.kind == ChoiceKind::Restore);
             if can_restore || problem.code != code::HELD_ROWS.name {
@@ -285,7 +285,8 @@ impl Operator<'_> {
         }
     }
 
-    /// A restored version that a promotion has hidden becomes current only a minute later.
+    /// Whether any host has queued a promotion. The cluster has not settled then: a restored
+    /// version that a promotion has hidden becomes current only a minute later.
     pub(super) fn has_queued_promotion(&self) -> Result<bool, String> {
         let is_promotion =
             |job: &Vec<u8>| matches!(decode(Table::Queue, job), Ok(QueueItem::Promote { .. }));

@@ -34,7 +34,8 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// A call that a jump interrupts would time out. Gives up after 20 s.
+    /// Runs until no call is in flight, because a jump would time such a call out. Gives up after
+    /// 20 s.
     fn run_until_idle(&mut self) -> Result<(), String> {
         let stress = &mut *self.stress;
         let end = stress.cluster.world.now.after(20 * SECOND);

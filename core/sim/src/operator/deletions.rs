@@ -147,7 +147,8 @@ impl Operator<'_> {
             let copies = status.lineage.current().map_or(0, |it| it.parameters.replication);
             self.copies_max = self.copies_max.max(copies);
         }
-        // Each side drops data by its own rows, and the other side copies these drops later.
+        // In a fork, each side drops data by its own rows, and the other side copies these drops
+        // later. So the check of drops treats a fork as a loss, and skips such copies.
         let is_forked = cluster.hosts.iter().any(|host| left_out.contains(&host.node));
         let world = &mut self.stress.cluster.world;
         if std::mem::replace(&mut world.is_split_brain, is_forked) {
@@ -168,8 +169,9 @@ impl Operator<'_> {
         }
     }
 
-    /// Call before the operator acts on a plan. A restoration asks for the deleted objects that its
-    /// plan names, and for those in held rows, which not every plan can name.
+    /// Excuses the effects that the operator asks for with this choice. Call before the operator
+    /// acts on the plan. A restoration may bring back the deleted objects that its plan names, and
+    /// those in held rows, which not every plan can name.
     pub(super) fn expect_choice(&mut self, choice: &ChoiceResp, plan: &Plan) -> Result<(), String> {
         if [ChoiceKind::AcceptLoss, ChoiceKind::DeleteObjects].contains(&choice.kind) {
             self.stress.cluster.world.drop_check.end_pause();
@@ -196,7 +198,8 @@ impl Operator<'_> {
         if self.find_revived()?.is_none() {
             return Ok(());
         }
-        // The replicas replace a deleted current version after a minute.
+        // Look again later, because the replicas may need a minute to replace a deleted current
+        // version.
         self.wait(2 * MINUTE)?;
         self.find_revived()?.map_or(Ok(()), |revived| Err(format!("{STAYS_DELETED}: {revived}")))
     }

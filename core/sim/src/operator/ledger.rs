@@ -91,8 +91,8 @@ pub(super) struct Ledger {
 fn find_first_owed(writes: &[Write]) -> Option<usize> {
     let first = writes.iter().rposition(Write::is_standing)?;
     let mut later = writes[first..].iter().filter(|write| !is_gone_for_good(write));
-    // Even an unacknowledged deletion may take effect. A deleted version that returns may have lost
-    // its data.
+    // The key is not owed after a deletion, because even an unacknowledged one may take effect. Nor
+    // is it while a deleted version may return, which may have lost its data.
     let is_owed = later.all(|it| it.body.is_some() && !it.is_excused && !it.is_deleted_by_id);
     is_owed.then_some(first)
 }
@@ -109,7 +109,8 @@ fn find_current_debt(key: &str, writes: &[Write]) -> Option<Debt> {
         version: None,
         bodies: possible.filter_map(|write| write.body.clone()).collect(),
         property: KEEPS_LAST_COPY,
-        // Only one side of a fork may have deleted a later version.
+        // Deleted versions count here too, because their deletion may have reached only one side of
+        // a fork.
         is_apart: owed.iter().any(|write| write.is_apart),
     })
 }
@@ -172,7 +173,8 @@ impl Ledger {
         for (key, writes) in self.writes.iter_mut().filter(|(key, _)| is_chosen(key)) {
             let current = find_current_debt(key, writes);
             let has_nothing_left = current.is_some_and(|debt| !debt.has_copy(after));
-            // Any version may become the current one again.
+            // With versioning, all writes are examined, because any version may become the current
+            // one again.
             let first = if self.is_versioned { Some(0) } else { find_first_owed(writes) };
             let first = first.unwrap_or(writes.len());
             for write in writes[first..].iter_mut().filter(|write| !write.is_excused) {
@@ -198,7 +200,9 @@ impl Ledger {
         deleted.flat_map(|(_, writes)| writes).for_each(|write| write.is_excused = true);
     }
 
-    /// These nodes have lost their rows, have got older ones, or are cut out of a layout.
+    /// Notes that these nodes have lost their rows, have got older ones, or are cut out of a
+    /// layout. A deletion is no longer checked once that has happened to a write quorum of its
+    /// holders.
     pub(super) fn strike_nodes(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         let nodes = Vec::from_iter(nodes);
         for write in self.writes.values_mut().flatten() {

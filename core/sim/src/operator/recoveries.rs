@@ -79,7 +79,8 @@ impl Operator<'_> {
         self.is_imaging = true;
         self.write_key(host, &key, &change)?;
         self.is_imaging = false;
-        // A host does not notice the restore of an image of its process that is younger than 30 s.
+        // Let the image age, because a host does not notice the restore of an image of its process
+        // that is younger than 30 s.
         self.wait(MINUTE)
     }
 
@@ -166,7 +167,8 @@ impl Operator<'_> {
         let host = self.rng.pick(hosts);
         self.try_request(host, &ClientRequest::CreateBucket(MISSED_BUCKET.to_owned()));
         for bucket in [MISSED_BUCKET, KNOWN_BUCKET] {
-            // The checks tell objects apart by their keys alone.
+            // The checks ignore an object's bucket, so each of these objects gets a key that no
+            // other has.
             self.stress.sent += 1;
             let key = format!("{bucket}{}", self.stress.sent);
             let content = self.create_content(&key);

@@ -16,7 +16,7 @@ use crate::{host::Installation, stress::Stress};
 pub(super) fn restore_before_joining(stress: &mut Stress) -> Result<(), String> {
     stress.waits_for_days = true;
     for host in &stress.cluster.hosts {
-        // A joining node gets its capacity from the size of its disk.
+        // Each disk needs a size, because a joining node derives its capacity from it.
         host.disk().mem.set_capacity(DISK_SIZE);
     }
     let mut operator = Operator::new(stress);

@@ -88,7 +88,7 @@ impl HostRemains {
         let until = key::after_prefix(kept::OBJECT_PREFIX);
         let mut cursor = rows.cursor(Table::Meta, kept::OBJECT_PREFIX, until.as_deref())?;
         while cursor.advance()? {
-            // A damaged row restores nothing.
+            // Skip a damaged row, because the node could restore nothing from it.
             let Ok(object) = decode::<KeptObject>(Table::Meta, cursor.value()) else { continue };
             remains.kept_keys.insert(key::parse_object_key(&object.row_key).to_vec());
         }
@@ -251,6 +251,7 @@ impl Remains {
         let is_it = |object: &&StoredObject| object.size() == Some(size);
         let mut rows: Vec<_> = self.list_rows(name).map(|(_, it)| it).filter(is_it).collect();
         // A write that was repeated, or restored from kept data, may have rows with different data.
+        // Count each data separately, and take the one with the most copies.
         rows.dedup_by_key(|object| (object.position, object.row.content.data_id()));
         let count = |object: &StoredObject| {
             let is_same = |other: &&StoredObject| {

@@ -95,7 +95,9 @@ impl Fire {
         self.writes.retain(|write| !is_released(write));
     }
 
-    /// Call before a client changes a key. Before the return, nobody can know what that replaces.
+    /// Call before a client changes a key, which ends the obligation for a stranded deletion. It
+    /// ends that for a stranded write only after the return, because until then no client can know
+    /// what it replaces. A version stays owed by its ID.
     pub(super) fn note_change(&mut self, key: &str) {
         let has_returned = self.stage == Stage::Returned;
         self.release_writes(|write| {
@@ -164,7 +166,8 @@ impl Operator<'_> {
         self.watch_debts()
     }
 
-    /// Call before a host starts. A burnt node that nobody has declared lost only had an outage.
+    /// Call before a host starts. A burnt node that nobody has declared lost only had an outage, so
+    /// its return ends the obligations.
     pub(super) fn note_return(&mut self, host: usize) -> Result<(), String> {
         self.follow_fire()?;
         match &mut self.fire {
@@ -178,7 +181,7 @@ impl Operator<'_> {
     }
 
     /// Call before this change of the layout is staged. A lost node that gets a role before its
-    /// hand-over names nothing, as the manual says.
+    /// hand-over names none of its writes, as the manual says, so such a role ends the obligations.
     pub(super) fn expect_roles(&mut self, host: usize, change: &Value) {
         let Some(fire) = &self.fire else { return };
         let cluster = &self.stress.cluster;
@@ -222,7 +225,7 @@ impl Operator<'_> {
             return Ok(Vec::new());
         }
         let (mut held, _) = self.list_held_objects(host, node);
-        // A restoration leaves the objects with an obstacle on their node.
+        // A restoration leaves the objects with an obstacle on their node, so those stay owed.
         held.retain(|it| answer == ChoiceKind::Discard || it.obstacle.is_none());
         let is_named = |write: &StrandedWrite| held.iter().any(|it| is_listed(write, it));
         let mut named = Vec::new();

@@ -107,7 +107,8 @@ fn change_guessed_address(stress: &mut Stress) -> Result<(), String> {
     for serial in [1, 2] {
         assign_ip(stress, OFFICE, INTERNET, serial);
         wait_for_mesh(stress)?;
-        // The parents then dial the office, which could still dial them.
+        // Restart the parents, so that they must dial the office. No warning is due yet, because
+        // the office could still dial them.
         restart_host(stress, PARENTS)?;
         wait_for_mesh(stress)?;
         check_no_warning(stress)?;
@@ -162,7 +163,8 @@ fn lose_all_names(stress: &mut Stress) -> Result<(), String> {
         wait_for_mesh(stress)?;
         put_object(stress, PARENTS, hosts.len() as u64)?;
     }
-    // The remembered address has not replaced the name.
+    // Once names resolve again, the others must follow the home to a new address. That shows that
+    // the remembered address has not replaced the name.
     stress.cluster.net.do_names_fail = false;
     assign_ip(stress, HOME, INTERNET, 2);
     wait_for_mesh(stress)

@@ -54,7 +54,8 @@ fn interrupt(stress: &mut Stress, lost: &[usize], call: Call, code: &str) -> Res
     stress.cluster.hosts[SURVIVOR].hold_effects(Some(records_loss));
     stress.send_as_is(SURVIVOR, SentRequest::for_admin(call, "", &request));
     wait(stress, SECOND)?;
-    // A layout that does not wait for the record meets the power cut without it.
+    // Release the record of the loss only if the layout waits for it. Otherwise the power fails
+    // without the record, and the check finds that bug.
     if check_applied(stress).is_err() {
         release_effects(stress);
     }

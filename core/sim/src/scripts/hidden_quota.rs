@@ -80,7 +80,8 @@ fn refuse_briefly(stress: &mut Stress) -> Result<(), String> {
             disk.set_dir_fault("data", None);
         }
         wait(stress, SECOND)?;
-        // The disks are reported each second, and only a trial ends the refusal.
+        // The problem may appear a second late, because the disks are reported each second. It may
+        // last until the next trial write, which alone ends a refusal.
         let problem = find_full_disk(stress)?;
         let is_missing = problem.is_none() && (1..seconds).contains(&second);
         let is_stale = problem.is_some() && second > seconds + TRIAL_INTERVAL.as_secs() + 1;

@@ -43,7 +43,8 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
 fn upgrade_from_outdated_level(stress: &mut Stress) -> Result<(), String> {
     let saved = Level(stress.rng.pick(&Vec::from_iter(Level::default().0..Level::OLDEST_PEER.0)));
     put_object(stress, 0, 0)?;
-    // The simulated previous release is this code, which would refuse the guest later on.
+    // Get the welcome before the level is lowered. The simulated previous release is this code,
+    // which would refuse the guest afterwards.
     let token = invite_newcomer(stress, 1)?;
     let welcome = fetch_welcome(stress, 1, &token)?;
     (0..=NEWCOMER).for_each(|host| stress.stop_host(host, Crash::Kill));

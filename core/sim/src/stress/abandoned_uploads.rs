@@ -8,7 +8,8 @@ use crate::client::{ClientRequest, TestContent, xml_texts};
 /// More than a page of two rows.
 const UPLOADS: u64 = 5;
 
-/// The job runs each hour, and its first run may precede the agreement on the time.
+/// Time for two runs of the hourly job, because the first one may precede the agreement on the
+/// time.
 const ABORT_TIMEOUT: Duration = Duration::from_hours(2);
 
 const POLL_INTERVAL: Duration = Duration::from_mins(5);

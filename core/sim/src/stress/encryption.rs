@@ -18,7 +18,8 @@ impl Stress {
     /// Re-encrypts all objects with a new key. Afterwards, each must be readable without the old
     /// one.
     pub(super) fn rotate_encryption_key(&mut self) -> Result<(), String> {
-        // Older versions keep their key, and the clients know no version that the repair adds.
+        // Skip a bucket with versioning: its older versions keep their key, and the clients' model
+        // would not know the versions that the repair adds.
         if !self.plan.encrypts || self.plan.workload.versions {
             return Ok(());
         }

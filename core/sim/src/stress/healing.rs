@@ -266,9 +266,9 @@ impl Stress {
         Ok(())
     }
 
-    /// The data of a held row stays until the operator decides. A member holds only deleted
-    /// objects, because no fault has destroyed a last copy. So the history shows it if this loses
-    /// an acknowledged write. Returns whether any member held rows.
+    /// Discards the held rows of all members, because their data stays until the operator decides.
+    /// They can only be of deleted objects, since no fault has destroyed a last copy. If this loses
+    /// an acknowledged write, the clients' checks fail. Returns whether any member held rows.
     pub(super) fn discard_held_rows(&mut self) -> bool {
         let mut has_found_rows = false;
         for host in self.members.clone() {

@@ -63,8 +63,8 @@ impl Stress {
         let is_daily = !self.rng.one_in(5);
         let machine = &self.cluster.hosts[host];
         if is_daily && machine.has_snapshot_task() {
-            // Only one job makes daily snapshots, so its rotation takes an unfinished one for the
-            // remains of a crash.
+            // Start no second daily snapshot. The product makes them in one job, whose rotation
+            // would take another unfinished one for the remains of a crash.
             return;
         }
         // As in the job.
@@ -160,7 +160,8 @@ impl Stress {
         }
     }
 
-    /// Only such a warning may keep a pause going until the operator acts.
+    /// Whether a problem other than a clock jump reports that data is in doubt. Only such a problem
+    /// may keep a pause going until the operator acts.
     fn is_doubt_reported(&self) -> bool {
         let statuses = self.cluster.hosts.iter().filter_map(|it| it.status(&self.cluster.world));
         let mut problems = statuses.flat_map(|status| status.list_problems());

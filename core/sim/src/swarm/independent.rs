@@ -55,7 +55,8 @@ impl RunPlan {
     fn draw_for_operator(&mut self) {
         self.enable_holds();
         self.options.config.upload_idle_max = Config::default().upload_idle_max;
-        // An operator waits for hours, in which hosts mostly run jobs that find no work.
+        // Long suspensions save time: an operator waits for hours, in which hosts mostly run jobs
+        // that find no work.
         self.sleeps_long = true;
     }
 
@@ -129,14 +130,16 @@ impl RunPlan {
     }
 
     fn draw_shipped_defaults(&mut self, rng: &mut Rng) {
-        // The check of snapshots excuses no failing disk. Such a disk has snapshots of its own.
+        // Runs with failing disks omit the check of offered snapshots, which excuses no such disk.
+        // Their damaged hosts make snapshots anyway.
         if self.disk_faults.is_empty() && !rng.one_in(4) {
             self.enable_holds();
             // With the small budget, the trash evicts rows while the clients work.
             let config = &mut self.options.config;
             config.trash_budget = rng.pick(&[config.trash_budget, 32 << 10]);
         }
-        // The clients go on with their uploads after these disasters, which take weeks.
+        // These disasters take weeks, and the clients then go on with their uploads. So the nodes
+        // must not abort idle uploads in such runs.
         let takes_weeks = |it: &Disaster| [Disaster::RowRot, Disaster::ClockJump].contains(it);
         if !self.disasters.iter().any(takes_weeks) {
             self.options.config.upload_idle_max = Config::default().upload_idle_max;

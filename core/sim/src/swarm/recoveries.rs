@@ -17,7 +17,7 @@ enum Setting {
     Nodes(&'static [usize]),
 }
 
-/// With three nodes, a single lost one has whole objects.
+/// Mostly three nodes, because only then does a single lost one have whole objects to bring back.
 const MOSTLY_THREE: Setting = Setting::Nodes(&[3, 3, 3, 3, 4, 5]);
 
 const RECOVERY_STORIES: [(Setting, &[Move]); 7] = {
@@ -36,7 +36,8 @@ const RECOVERY_STORIES: [(Setting, &[Move]); 7] = {
     ]
 };
 
-/// No story cuts lines or wipes a node. A node that cannot hear of a problem need not pause.
+/// No story cuts lines or wipes a node, because a node that cannot hear of a problem need not pause
+/// its expiry.
 const WRONG_DROP_STORIES: [(Setting, &[Move]); 9] = {
     use Move::*;
     [

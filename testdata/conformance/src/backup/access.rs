@@ -88,7 +88,7 @@ fn repetition_of_an_interrupted_restore_gains_no_access() {
     let site = Site::start();
     let backup = back_up_shared_bucket(&site);
     let restore = ["restore", &backup, "--yes"];
-    // Before the first request, the bucket still has its access mark.
+    // Interrupt at two requests: before the first of them, the bucket still has its access mark.
     for request in [("POST", "RemoveBucketAlias"), ("PUT", "b-flyer")] {
         site.run_ok(&["bucket", "delete", "share", "--force", "--yes"]);
         site.interrupt_command(&restore, request);

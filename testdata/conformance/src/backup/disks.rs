@@ -78,6 +78,7 @@ fn full_disk_damages_no_earlier_run_and_a_shorter_keep_makes_room() {
         target.expect(&["restore", backup, "--at", "1", "--yes"], 0, "Copied 16 objects");
         assert_eq!(target.bucket(BUCKET).get("0/file").as_bytes(), [1; 1 << 20]);
         // The new contents may be those of ransomware, and no run has seen enough of them to ask.
+        // So even `--keep 0` frees no room without `--turns-over`.
         site.expect(&["backup", backup, "--keep", "0"], 1, "add --turns-over");
         site.run_ok(&["backup", backup, "--turns-over", BUCKET]);
         site.run_ok(&["backup", "verify", backup]);
@@ -104,7 +105,8 @@ fn keys_share_no_file_after_a_move_to_exfat() {
     let disk = MountedImage::create_exfat(32);
     let mut copy = Command::new("rsync");
     run_program(copy.args(["--recursive", "--times"]).arg(first.path().join("")).arg(&disk.point));
-    // For a second, FUSE goes on showing each file as rsync has written it under that spelling.
+    // Wait for the cache of FUSE, which for a second goes on showing each file as rsync has written
+    // it under that spelling.
     std::thread::sleep(std::time::Duration::from_secs(2));
 
     let backup = disk.point.to_str().unwrap();

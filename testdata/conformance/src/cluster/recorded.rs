@@ -49,7 +49,7 @@ const OBJECTS: [History; 8] = [
 fn record_cluster(release: Release, packed: &Path) {
     let mut cluster = start_cluster(&release.build().join("mewsd"));
     cluster.store_features(0, "old", release.level);
-    // A write through the stale node is sure to reach it.
+    // Write through the node that will be stale, so that it is sure to have these objects.
     for (key, before, _) in OBJECTS {
         let Some(size) = before else { continue };
         retry_until_status(&cluster.nodes[STALE_NODE], "PUT", key, &make_content(size), 200);
@@ -69,7 +69,8 @@ fn record_cluster(release: Release, packed: &Path) {
     cluster.kill(0);
     cluster.kill(1);
     for (number, node) in cluster.nodes.iter().enumerate() {
-        // Its paths and ports are those of this run.
+        // Leave the configuration out of the sample, because its paths and ports are those of this
+        // run.
         fs::remove_file(node.dir().join(plan::CONFIG_FILE)).expect("a configuration");
         pack_folder(node.dir(), &packed.join(format!("node-{number}")));
     }
@@ -102,7 +103,7 @@ fn has_block(dir: &Path, size: usize) -> bool {
 /// Starts the first `count` nodes of a release's recorded cluster with the daemons of this one.
 fn start_upgraded(release: Release, count: usize) -> Cluster {
     let packed = release.find_sample("clusters/", |packed| record_cluster(release, packed));
-    // The open uploads get older with each day.
+    // The sample's open uploads get older with each day, and the nodes would abort them as idle.
     let options = r#"abort_idle_uploads_after = "never""#.to_owned();
     let mut cluster = Cluster::new(ExtraConfig { options, ..configure_features() });
     for (number, (binary, _)) in mixed_nodes()[..count].iter().enumerate() {

@@ -242,7 +242,8 @@ fn join_machine(dir: &Path, token: &str) -> Output {
 #[ignore = "builds the release before, and runs a cluster"]
 fn join_to_a_held_back_cluster_gives_no_role_until_that_is_upgraded() {
     let mut cluster = start_held_back_cluster();
-    // The proxy passes only connections of the cluster's own nodes.
+    // Invite to the node's own address, because the proxy passes only connections of the cluster's
+    // nodes.
     let address = cluster.configs[0].rpc.to_string();
     let invitation = cluster.run_cli(0, &["node", "invite", "--address", &address, "--json"]);
     let invitation: serde_json::Value = serde_json::from_str(&invitation).expect("JSON");

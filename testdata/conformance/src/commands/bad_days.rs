@@ -290,7 +290,7 @@ fn fix_and_two_joins_restore_three_copies_after_two_nodes_are_lost() {
     office.daemon.kill();
     home.wait_until_down("parents");
     home.wait_until_down("office");
-    // The lost nodes may have revoked this token.
+    // The survivor must refuse this token, because the lost nodes may have revoked it.
     home.expect_err(&["--token", stored, "node", "invite"], 1, "mews fix");
     let kinds = [ChoiceKind::Replace, ChoiceKind::AcceptLoss, ChoiceKind::Invite];
     wait_until("the question", || !home.list_choices(&kinds).is_empty());

@@ -150,7 +150,7 @@ fn list_further_words(usage: &Usage, argument: &Argument, items: &Items) -> Vec<
     words.split_whitespace().map(str::to_owned).collect()
 }
 
-/// The history records each change through the Admin API.
+/// The operations of all changes through the Admin API so far, from the node's history.
 fn read_changes(cli: &CliRunner) -> Vec<Value> {
     let entries = cli.json(&["history", "--kind", "change"])["entries"].take();
     entries.as_array().expect("a list").iter().map(|entry| entry["operation"].clone()).collect()
@@ -190,7 +190,7 @@ fn beginning_of_another_name_or_id_fails_and_changes_nothing() {
     }
     assert!(mistakes.is_empty(), "{}", mistakes.join("\n"));
     assert!(tried > 100, "only {tried} command lines were tried");
-    // A failed run of a backup reports its failure.
+    // The only permitted change is the report that a failed backup sends.
     let mut later = read_changes(cli).split_off(changes.len());
     later.retain(|operation| operation != "ReportBackup");
     assert_eq!(later, [""; 0]);

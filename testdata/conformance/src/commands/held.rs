@@ -57,7 +57,7 @@ fn printed_export_brings_back_the_hidden_writes_of_a_returned_node() {
     home.run_ok(&["bucket", "delete", "scans", "--yes"]);
 
     office.daemon.start_again();
-    // Both nodes have new ports.
+    // Connect the nodes by hand, because both have new ports.
     let address = home.daemon.rpc().to_string();
     wait_until("the connection", || office.output(&["node", "connect", &address]).status.success());
     wait_until("the question", || !home.list_choices(&[ChoiceKind::Export]).is_empty());

@@ -50,7 +50,8 @@ impl CarefulOperator<'_> {
         remedy: &RemedyResp,
     ) -> Result<Answer<'a>, String> {
         let mut members = self.operator.list_serving();
-        // It may have a role in a layout that the cluster has never seen.
+        // The host may have a role in a layout that the cluster has never seen, so its remedy
+        // decides whether it counts as a member.
         if remedy.step.contains("This node stores nothing") {
             members.retain(|member| *member != host);
         }
@@ -143,7 +144,8 @@ impl CarefulOperator<'_> {
         }
     }
 
-    /// A true declaration of a loss makes a fork too, if a node out of reach has other layouts.
+    /// Whether this host's status shows a fork. Even a true declaration of a loss makes one if a
+    /// node out of reach has other layouts, so `may_have_forked` does not suffice.
     fn sees_fork(&self, host: usize) -> bool {
         let cluster = &self.operator.stress.cluster;
         cluster.hosts[host].status(&cluster.world).is_some_and(|status| status.fork.is_some())

@@ -124,10 +124,11 @@ impl CarefulOperator<'_> {
         // A node finds its missing blocks one by one, and a deletion covers only those that it has
         // found.
         let failed_blocks = self.list_failed_blocks(choice)?;
-        // The hand-over after a restoration holds further old rows back for a question of their
-        // own.
+        // The hand-over after a restoration may hold further old rows back. A question about those
+        // is new advice.
         let held_rows = self.list_held_rows(choice)?;
-        // The plan says that each check reports the remaining unreadable objects again.
+        // Each pass of the repair `objects` reports the remaining unreadable objects again, as the
+        // plan says. So the same choice is new advice after another pass.
         let is_checked_again = problem.code == code::UNREADABLE_OBJECTS.name;
         let end_of_check = self.read_end_of_check(choice)?;
         let index = self.attempts.iter().position(|it| {
@@ -347,7 +348,8 @@ impl CarefulOperator<'_> {
             self.given_up.extend(keys.filter(|key| plan.names_key(key)));
         }
         // Restored objects may need lost blocks that an earlier deletion has cleared. That deletion
-        // could not name the objects, because they were not in the store then.
+        // could not name the objects, because they were not in the store then. So it may be advised
+        // again.
         if choice.kind == ChoiceKind::Restore {
             self.attempts.retain(|attempt| !attempt.has_deleted_objects);
         }

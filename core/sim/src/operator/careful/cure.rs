@@ -234,8 +234,9 @@ impl CarefulOperator<'_> {
         let may_go = |node: &&NodeResp| {
             node.may_be_switched_off == Some(true) || (ignores_relays && node.is_needed_as_relay)
         };
-        // Mews says "switch it off" only of a node that is up. A machine that runs out of reach may
-        // still serve clients or relay, beyond a cut or on another side of a fork.
+        // Leave a machine alone that runs out of this node's reach: it may still serve clients or
+        // relay, beyond a cut or on another side of a fork. Mews says "switch it off" only of a
+        // node that is up.
         let find_released_machine = |node: &NodeResp| {
             let host = self.find_machine(&node.id)?;
             (node.is_up || self.machines[host] == Machine::Off).then_some(host)

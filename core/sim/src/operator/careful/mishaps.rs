@@ -99,7 +99,8 @@ impl CarefulOperator<'_> {
         let waits_a_week = self.operator.stress.plan.waits_a_week && rng.one_in(3);
         if waits_a_week {
             self.operator.pass_days(7 * DAY)?;
-            // A join line that the mishap itself has shown expires within the week.
+            // A join line that the mishap itself has shown expires within the week, so its join may
+            // fail too.
             self.invitations.iter_mut().for_each(|invitation| invitation.is_doubtful = true);
         } else {
             self.operator.wait(time)?;
@@ -121,7 +122,8 @@ impl CarefulOperator<'_> {
             Mishap::DestroyQuorum => self.destroy(self.operator.list_running().len() / 2 + 1)?,
             Mishap::LoseMetadata => self.lose_metadata()?,
             Mishap::WipeDataDisk => {
-                // The host keeps its tombstones.
+                // The host keeps its tombstones, so this loss excuses no deleted object that
+                // returns.
                 let before = self.operator.begin_loss(&[])?;
                 self.switch_off(host);
                 let cluster = &mut self.operator.stress.cluster;

@@ -78,8 +78,9 @@ const CAUSES_OF_READS: [Code; 6] = [
 pub(super) struct Baseline(Vec<(usize, Probe)>);
 
 impl Baseline {
-    /// For the machines that the step itself switches off. A removed node looks like a serving one
-    /// until it learns that its last layout has retired.
+    /// Expects no further service of the machines that the step itself switches off. They may be in
+    /// the baseline, because a removed node looks like a serving one until it learns that its last
+    /// layout has retired.
     pub(super) fn exclude_hosts(&mut self, hosts: &[usize]) {
         self.0.retain(|(host, _)| !hosts.contains(host));
     }
@@ -342,7 +343,8 @@ impl CarefulOperator<'_> {
         if self.check_silence(&expected).is_ok() {
             return Ok(());
         }
-        // The machines may have been suspended between a new direct connection and its gossip.
+        // The machines may have been suspended between a new direct connection and its gossip, so
+        // `relayed-in-zone` gets two more seconds to end.
         self.check_silence(&[&expected[..], &[code::RELAYED_IN_ZONE]].concat())?;
         self.operator.wait(2 * SECOND)?;
         self.check_silence(&expected)

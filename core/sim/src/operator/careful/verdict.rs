@@ -78,7 +78,8 @@ impl CarefulOperator<'_> {
         Ok(layout)
     }
 
-    /// A fork ends in two steps: all nodes adopt one layout, and those that yield hand over.
+    /// Tells the ledger how far a fork has ended. That takes two steps: all nodes adopt one layout,
+    /// and then those that yield hand over.
     pub(super) fn note_end_of_fork(&mut self) {
         if !self.operator.ledger.awaits_hand_over || !self.is_whole() {
             return;

@@ -148,8 +148,8 @@ impl Stress {
         self.plan.aims.contains(&Aim::TwinVersions)
     }
 
-    /// Connections may break before the faults begin. A repeated creation then finds its bucket,
-    /// and gets 409.
+    /// Sends a request until it succeeds, because connections may break even before the faults
+    /// begin. A repeated creation may find its bucket, so that 409 counts as a success.
     fn prepare_aimed_bucket(&mut self, s3_op: &ClientRequest) -> Result<(), String> {
         let end = self.cluster.world.now.after(RECOVERY_TIME);
         loop {
@@ -245,7 +245,7 @@ impl Stress {
             .extend(verdict.err().map(|error| format!("request {request}: {error}")));
     }
 
-    /// Replaced parts are dropped only after the end of their upload.
+    /// Aborts the uploads that are still open, because their replaced parts are dropped only then.
     pub(super) fn abort_aimed_uploads(&mut self) -> Result<(), String> {
         let aborts: Vec<_> = self.aimed.rounds.iter().filter_map(Round::find_final_abort).collect();
         for abort in aborts {

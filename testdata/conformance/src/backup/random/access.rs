@@ -49,6 +49,7 @@ impl AccessCheck<'_> {
                     continue;
                 }
                 // A restored object may have an ACL, which the readers of its bucket do not show.
+                // So also try an anonymous read of each new object.
                 let is_new = old.is_none_or(|it| !it.lists_content(&object.content));
                 let anybody = is_new.then_some(Reader::Anonymous);
                 let readers = anybody.into_iter().chain(bucket.readers.iter().copied());

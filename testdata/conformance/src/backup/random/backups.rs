@@ -181,7 +181,7 @@ impl Story {
         let mut run = Run::from_surveys(outcome.after.files.find_last_run(), before, after);
         let record = read_run_file(&self.disk.locate_backup(), run.number).unwrap_or_default();
         self.date_run(&mut run, &record);
-        // An export takes nothing for deleted.
+        // An export takes no missing object for deleted, so it still has those of the last run.
         if !self.model.runs.is_empty() {
             self.inherit_from_last_run(&mut run, &outcome, &record);
         }
@@ -211,7 +211,8 @@ impl Story {
         let is_interrupted = has_ended_early && run.ended.is_none();
         let previous = self.model.runs.last();
         if let Some(previous) = previous.filter(|_| has_ended_early) {
-            // The run may not have stored the access keys.
+            // The run may have ended before it stored the access keys, and then still has the
+            // earlier secrets.
             run.signers.extend(&previous.signers);
         }
         if is_interrupted {

@@ -35,7 +35,8 @@ impl Disk {
         disk
     }
 
-    /// The library compares this path with those of open files, which have no symbolic links.
+    /// The top folder of the disk, without symbolic links, because the preloaded library compares
+    /// this path with the resolved ones of open files.
     pub fn locate_top(&self) -> PathBuf {
         self.parent.path().canonicalize().expect("a path").join("usb")
     }

@@ -140,7 +140,8 @@ impl Model {
         }
     }
 
-    /// Without the time of a report, the backup cannot notice a rollback.
+    /// Ends the obligations after a rollback, which the backup cannot notice without the time of a
+    /// report.
     pub fn forget_report(&mut self) {
         self.acknowledged = None;
         self.rolled_back.clear();

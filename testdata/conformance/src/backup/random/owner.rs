@@ -251,7 +251,8 @@ impl Story {
     }
 
     pub fn note_time(&mut self) {
-        // No command can tell which runs precede a time from a wrong clock.
+        // Correct the clock first, because no command can tell which runs precede a time from a
+        // wrong clock.
         self.correct_clock();
         let time = self.node.format_time();
         self.log.add(format!("noted {time}"));
@@ -259,7 +260,7 @@ impl Story {
     }
 
     pub fn save_image(&mut self) {
-        // The story need not remember which doubts the image has.
+        // End all doubts first, so that the story need not remember which ones the image has.
         self.end_doubt();
         let image = tempfile::tempdir().expect("a folder");
         self.node.stop_daemon();
@@ -276,7 +277,7 @@ impl Story {
         let disk = Disk::create();
         copy_folder("-r", &self.disk.locate_backup(), &disk.locate_backup());
         self.disk = disk;
-        // The path is part of the report's name.
+        // The path is part of the report's name, so the store has no report of the copy.
         self.model.forget_report();
         true
     }

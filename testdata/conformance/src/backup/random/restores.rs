@@ -30,7 +30,8 @@ impl Request {
         self.options.iter().any(|option| option == name)
     }
 
-    /// Only exit code 0 then demands any object.
+    /// Lets the restore refuse the whole request: only after exit code 0 must it have brought any
+    /// object.
     fn allow_refusal(&mut self) {
         for item in self.wanted.iter_mut().flat_map(|bucket| &mut bucket.items) {
             item.is_copied = false;
@@ -217,7 +218,8 @@ impl Story {
                 request.has_option("--overwrite"),
                 &self.model,
             )?;
-            // Without its line of the catalog, nothing tells of the current version.
+            // A damaged catalog excuses an older version that becomes current, because without its
+            // line the restore cannot know of the newer one.
             if self.damages.iter().all(|damage| damage.part != Part::Catalog) {
                 checks::check_current_versions(&outcome, wanted)?;
             }

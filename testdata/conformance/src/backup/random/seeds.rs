@@ -28,7 +28,7 @@ const CHAPTERS_PER_STORY: usize = 2;
 /// A *round* is a range of seeds that begins at a multiple of this number. It has each chapter.
 const STORIES_PER_ROUND: usize = CHAPTERS.len().div_ceil(CHAPTERS_PER_STORY);
 
-/// A story often waits, as for a node to notice its clock.
+/// More than one, because a story often waits, as for a node to notice its clock.
 const STORIES_PER_CORE: usize = 3;
 
 /// They may precede any step.

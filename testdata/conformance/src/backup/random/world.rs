@@ -163,13 +163,14 @@ impl Story {
         self.log.add(format!("damaged {}", path.display()));
         self.model.spoiled.extend(victim.clone());
         if let Some(victim) = victim.as_ref().filter(|_| part != Part::Catalog) {
-            // The world has taken this copy, and no command.
+            // The damage has taken this copy, so no later command may be blamed for its absence.
             self.model.last_hours.remove(victim);
         }
         self.damages.push(Damage { part, path, bytes: identify_content(&bytes), victim });
         self.needs_repair = true;
         if part == Part::Identity {
-            // Its copy in the last run was written before that run's report.
+            // The copy of this file in the last run was written before that run's report, so the
+            // repaired file cannot reveal a rollback.
             self.model.forget_report();
         }
         true

@@ -120,7 +120,8 @@ impl Operator<'_, '_> {
         let missed = self.attacks.list_missed_files();
         let now = self.attacks.read_clock();
         let story = &mut self.attacks.story;
-        // The keys of a flood are not in the ledger.
+        // After a flood, the prefix leaves out its keys, whose overwrites the ledger could not
+        // explain.
         let has_prefix = story.gap_causes.contains(&GapCause::Flood) || story.stress.rng.one_in(3);
         let prefix = if has_prefix { Some(FOLDER.to_owned()) } else { None };
         let request = json!({ "bucket": BUCKET, "bursts": true });
@@ -225,7 +226,8 @@ impl Operator<'_, '_> {
         Ok(None)
     }
 
-    /// A line names one object, which may be sound although others of its hour are not.
+    /// Asks for the line of each damaged object, and returns the earliest. The plan alone does not
+    /// suffice: its line names one object, which may be sound although others of its hour are not.
     fn find_earliest_damage(&mut self) -> Result<Option<Remedy>, String> {
         let mut remedies = Vec::new();
         for key in self.attacks.list_keys(FOLDER) {
@@ -342,7 +344,7 @@ impl Operator<'_, '_> {
         Ok(Plan { command: command.clone(), pages, target, kept, has_gap })
     }
 
-    /// A bucket that an undo has created has no permissions.
+    /// Lets the operator read a bucket that an undo has created, which has no permissions.
     fn grant_bucket(&mut self, name: &str) -> Result<(), String> {
         let story = &mut self.attacks.story;
         let query = format!("globalAlias={name}");

@@ -30,7 +30,8 @@ impl AttackStory<'_> {
         }
         if self.programs.has_sync {
             for _ in 0..SYNCED_FILES {
-                // With encryption, each upload has another salt, and so counts as other contents.
+                // These files are not encrypted. Otherwise each upload would have another salt, and
+                // a repeated one would count as other contents.
                 let key = self.add_key("sync", Encryption::Plain);
                 self.overwrite_file(key, Author::Owner)?;
             }
@@ -108,7 +109,8 @@ impl AttackStory<'_> {
         Ok(())
     }
 
-    /// A recovery also cleans the owner's computer.
+    /// Whether the sync may upload these bytes again. It repeats ciphertext only while the key
+    /// still has it, because a recovery also cleans the owner's computer.
     fn may_upload_again(&self, key: usize, bytes: &[u8]) -> bool {
         let is_present = self.changes[key].last().is_some_and(|last| last.has_bytes(bytes));
         is_present || !self.is_ciphertext(key, bytes)

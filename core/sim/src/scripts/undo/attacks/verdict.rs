@@ -101,7 +101,8 @@ fn judge_hours(kept: &KeptOverwrites, expected: &[Expectation<'_>]) -> Result<()
     for hour in hours {
         judge_hour(hour, lines.get(&hour).copied(), expected)?;
     }
-    // A write that was in flight at a full hour is required in neither hour.
+    // A write that was in flight at a full hour is required in neither hour, so only the total
+    // shows whether it was counted.
     let required: Vec<_> = expected.iter().filter(|key| key.is_required).collect();
     if (required.len() as u64..=expected.len() as u64).contains(&total) {
         return Ok(());
@@ -150,7 +151,8 @@ impl AttackStory<'_> {
                 is_required = false;
             }
         }
-        // The plan was made a moment ago.
+        // The plan was made a moment ago, so it may count changes that are just out of reach by
+        // now.
         moments.retain(|change| change.latest > horizon.before(10 * MINUTE));
         if moments.is_empty() {
             return Ok(None);
