@@ -239,6 +239,8 @@ async fn create_switch(
 /// Restarts the complete period if the hooks may have missed changes.
 fn advance_state(before: TrashState, view: &View, times: Times) -> TrashState {
     let released = list_released_ranges(view);
+    // A start in which this job has not run may have deleted rows without the hooks. An offline
+    // command or a refused start looks the same, and so causes a gap although nothing is lost.
     let has_seen_each_start = (before.boot..=before.boot + 1).contains(&view.boot);
     let has_gained_ranges = !are_within(&before.released, &released);
     let released_at =

@@ -71,6 +71,8 @@ impl BlockStore {
         let call = dir.watch.begin_call(Access::Read);
         let measured = measure(&dir.path);
         drop(call);
+        // An unmounted or emptied disk changes the device or the change stamp of its directory. The
+        // marker of a sound, idle disk is read only then, so that the disk can sleep.
         let identify = |info: &FileSystemInfo| (info.device, info.change_stamp);
         let identity = measured.as_ref().ok().map(identify);
         let before = dir.measured.lock().unwrap_or_else(PoisonError::into_inner).replace(measured);

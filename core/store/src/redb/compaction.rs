@@ -23,6 +23,11 @@ const IN_PLACE_BYTES: u64 = 1 << 20;
 
 /// Elsewhere, each write takes new space, and the old extents may become free too late. A
 /// compaction writes up to about this multiple of the used bytes.
+///
+/// The factor is measured with redb alone, on btrfs images with 11 and 62 MiB of rows in a file of
+/// four times that size. A compaction wrote 2.2 to 3.05 times the used bytes. btrfs frees some of
+/// that meanwhile, but not reliably: on a full disk, one compaction failed with 1.5 times the used
+/// bytes free, and another passed with 1.25.
 const COPY_FACTOR: u64 = 3;
 
 /// The least free space there, because the commits of a compaction and the files of a start do not

@@ -98,6 +98,9 @@ pub fn read_from_page_cache(file: &File, offset: u64, out: &mut [u8]) -> CacheHi
 /// Takes `len` bytes of the disk for an empty file, if its file system can reserve space.
 pub fn preallocate_file(file: &File, len: u64) -> io::Result<()> {
     match fallocate(file, FallocateFlags::empty(), 0, len) {
+        // On a file system such as ZFS, the ballast then holds only inodes, and a probe for room
+        // proves nothing. Writing the bytes instead would not help, because ZFS frees them late, or
+        // never if a snapshot has them.
         Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
         Err(error) => Err(error.into()),
     }
