@@ -55,6 +55,8 @@ pub(super) async fn write_own_zone_last(
     }
     let commit_time = held.iter().map(|node| cx.view().estimate_commit_time(*node)).max();
     let late_at = cx.now().mono.after(commit_time.unwrap_or_default());
+    // The release does not extend the time limit of the write, because the earlier acknowledgements
+    // must still be valid when the quorum is complete.
     timer.limit_all_calls();
     for node in held {
         write.pending.push(*node, cx.commit(*node, batch.clone()));
@@ -80,6 +82,8 @@ pub(super) async fn write_own_zone_last(
 async fn give_up(cx: &Cx, write: QuorumWrite<'_>, held: &[NodeId]) -> Result<Outcome, PeerError> {
     let lacking: Vec<NodeId> = held.iter().copied().filter(|it| !write.has_applied(*it)).collect();
     let failure = write.into_failure();
+    // The report starts their sync. If a distant replica applies the row only after that sync, the
+    // next regular one spreads it.
     if !lacking.is_empty() {
         cx.ask(control::ReportMissedWrite(lacking)).await;
     }

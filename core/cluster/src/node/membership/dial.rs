@@ -167,6 +167,8 @@ impl Membership {
                     // failure is recorded already, and counts for both attempts.
                     return;
                 }
+                // The name may have stopped resolving, or may lead elsewhere. Whatever the error
+                // was, an attempt at its last working IP address therefore follows at once.
                 if peer.memory.resolved.contains_key(&attempt.address) && !self.links.is_direct(id)
                 {
                     peer.failed_name = Some(attempt.address.clone());
