@@ -8,8 +8,11 @@ use crate::openapi::{self, tests::collect_schema_refs};
 
 const INTRODUCTION: &str = r#"# Admin API
 
-The HTTP API behind `mews` and the web console, on [port](ports.md) 3903. It has the calls of Garage's Admin API v2, and some more. A test creates this
-page from the OpenAPI document, which each node serves at `/v2/openapi.json`.
+The HTTP API behind `mews` and the web console, on [port](ports.md) 3903. It has the calls of Garage's Admin API v2, and some more.
+
+This page lists the calls and names the types of their bodies and answers. The fields of each type are in the OpenAPI document, under
+`components.schemas`. Each node serves that document at `/v2/openapi.json`, and the repository has it in `core/admin-api/openapi.json`. A test creates this
+page from it.
 
 ```sh
 curl --header "Authorization: Bearer $(cat mews-data/admin.token)" http://127.0.0.1:3903/v2/GetClusterHealth
@@ -22,10 +25,11 @@ mews token create monitoring --scope GetClusterHealth,Metrics
 * **The scope `Backup`** permits the calls of the section [Backup](#backup), except `ForgetBackup`. It also permits S3's GetObject and HeadObject at
   `/backup/BUCKET_ID?key=KEY`. The scope `*` permits the other operations on a bucket and its objects there. The bucket's policy does not apply to
   this path. There, a PutObject with the header `x-mews-etag` stores that multipart ETag, and answers with the MD5 of its body.
-* **Bodies and answers** are JSON. A `?` marks a parameter or field that may be absent. Unknown parameters and fields are refused.
-* **Omitted fields** of a request mean what their [type](#types) says. Otherwise, an omitted flag is false, an omitted filter matches everything, and a
-  list without a cursor or an offset begins with its first page. Where a field may be `null`, that counts as omitted, except for `primaryZone`.
-* **Errors** have a status of 400 or above, and an [Error](#error) as their body.
+* **Bodies and answers** are JSON. A `?` marks a parameter that may be absent. Unknown parameters and fields are refused.
+* **Omitted fields** of a request mean what their description in the OpenAPI document says. Otherwise, an omitted flag is false, an omitted filter
+  matches everything, and a list without a cursor or an offset begins with its first page. Where a field may be `null`, that counts as omitted, except for
+  `primaryZone`.
+* **Errors** have a status of 400 or above, and a body of the type `Error`, with a `code` and a `message`.
 * **Calls with the parameter `node`** go to the nodes that it selects: an ID prefix, `self`, or `*` for all. They answer
   `{"success": {ID: ANSWER}, "error": {ID: MESSAGE}}`.
 "#;
@@ -42,52 +46,15 @@ fn format_name(name: &str, is_required: bool) -> String {
     format!("`{name}`{}", if is_required { "" } else { "?" })
 }
 
-/// The names and the types of an object's fields.
-fn list_fields(schema: &Value) -> Vec<(String, String)> {
-    let fields = schema["properties"].as_object().into_iter().flatten();
-    let describe = |(name, field): (&String, &Value)| {
-        let is_required = as_list(&schema["required"]).iter().any(|required| required == name);
-        (format_name(name, is_required), format_type(field))
-    };
-    fields.map(describe).collect()
-}
-
+/// The type of a body or an answer. A body that may be omitted is a choice between `null` and its
+/// type.
 fn format_type(schema: &Value) -> String {
     if let Some(path) = schema["$ref"].as_str() {
-        let name = path.trim_start_matches("#/components/schemas/");
-        return format!("[{name}](#{})", name.to_lowercase().replace('.', ""));
-    }
-    let choices: Vec<String> = if let Some(variants) = schema["oneOf"].as_array() {
-        variants.iter().map(format_type).collect()
-    } else if let Some(values) = schema["enum"].as_array() {
-        values.iter().map(|value| format!("`{value}`")).collect()
-    } else if let Some(kinds) = schema["type"].as_array() {
-        kinds.iter().map(|kind| format_kind(as_text(kind), schema)).collect()
+        format!("`{}`", path.trim_start_matches("#/components/schemas/"))
+    } else if let Some(variants) = schema["oneOf"].as_array() {
+        variants.iter().map(format_type).collect::<Vec<_>>().join(" or ")
     } else {
-        vec![format_kind(as_text(&schema["type"]), schema)]
-    };
-    choices.join(" or ")
-}
-
-/// The type of a collection's members. Parentheses tell members that may be null from a collection
-/// that may be.
-fn format_member(schema: &Value) -> String {
-    let text = format_type(schema);
-    if text.contains(" or ") { format!("({text})") } else { text }
-}
-
-fn format_kind(kind: &str, schema: &Value) -> String {
-    match kind {
-        "array" => format!("list of {}", format_member(&schema["items"])),
-        "object" if schema["properties"].is_object() => {
-            let fields = list_fields(schema).into_iter();
-            let fields = fields.map(|(name, kind)| format!("{name}: {kind}"));
-            format!("{{{}}}", fields.collect::<Vec<_>>().join(", "))
-        }
-        "object" if schema["additionalProperties"].is_object() => {
-            format!("map of {}", format_member(&schema["additionalProperties"]))
-        }
-        other => other.to_owned(),
+        as_text(&schema["type"]).to_owned()
     }
 }
 
@@ -127,30 +94,6 @@ fn format_calls(document: &Value) -> String {
     text
 }
 
-fn format_types(document: &Value) -> String {
-    let mut text = "\n## Types\n".to_owned();
-    let request_types = list_request_types(document);
-    for (title, schema) in document["components"]["schemas"].as_object().expect("schemas") {
-        text += &format!("\n### {title}\n\n");
-        let fields = list_fields(schema);
-        if fields.is_empty() {
-            text += &format!("{}\n", format_type(schema));
-        }
-        let properties = schema["properties"].as_object().into_iter().flatten();
-        for ((name, kind), (_, field)) in fields.into_iter().zip(properties) {
-            text += &format!("* {name}: {kind}");
-            if name.ends_with('?') && request_types.contains(title) {
-                let meaning = field["description"].as_str();
-                let meaning =
-                    meaning.unwrap_or_else(|| panic!("say what {title} means without {name}"));
-                text += &format!(". {}", meaning.replace('\n', " "));
-            }
-            text.push('\n');
-        }
-    }
-    text
-}
-
 /// The names of the types that occur in the body of a request, at any depth.
 fn list_request_types(document: &Value) -> BTreeSet<String> {
     let paths = document["paths"].as_object().expect("paths").values();
@@ -171,6 +114,20 @@ fn list_request_types(document: &Value) -> BTreeSet<String> {
 #[test]
 fn admin_api_reference_matches_golden_file() {
     let document = openapi::document();
-    let page = [INTRODUCTION, &format_calls(&document), &format_types(&document)].concat();
+    let page = [INTRODUCTION, &format_calls(&document)].concat();
     mews_golden::check("core/docs/admin-api.md", &page);
+}
+
+/// The page sends its readers to these descriptions for the meaning of an omitted field.
+#[test]
+fn optional_fields_of_requests_have_a_description() {
+    let document = openapi::document();
+    for title in list_request_types(&document) {
+        let schema = &document["components"]["schemas"][&title];
+        for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+            let is_required = as_list(&schema["required"]).iter().any(|required| required == name);
+            let is_described = field["description"].is_string();
+            assert!(is_required || is_described, "say what {title} means without {name}");
+        }
+    }
 }
