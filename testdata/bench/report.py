@@ -4,6 +4,7 @@ import math
 from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[2] / "core/docs"
+RESULTS = Path(__file__).resolve().with_name("results.md")
 
 
 def short(number):
@@ -38,7 +39,7 @@ def markdown(lines):
     return "\n".join(f"| {' | '.join(cells)} |" for cells in padded)
 
 
-def document(name, text, page="measurements.md"):
+def document(name, text, page=RESULTS):
     """Replaces what the script of this name has written into the documentation."""
     page = DOCS / page
     begin, end = f"<!-- begin of testdata/bench/{name} -->\n", "<!-- end -->\n"

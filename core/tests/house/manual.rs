@@ -66,7 +66,8 @@ fn link_exists(page: &Path, link: &str) -> bool {
 
 #[test]
 fn links_lead_to_existing_pages_and_sections() {
-    let folders = ["..", "../.github", "../testdata", ".", "docs", "architecture"];
+    let folders =
+        ["..", "../.github", "../testdata", "../testdata/bench", ".", "docs", "architecture"];
     let mut broken = Vec::new();
     for page in folders.map(list_pages).concat() {
         let prose = read_prose(&page);
