@@ -105,7 +105,7 @@ fn has_its_data(row: &Evidence) -> bool {
         // The pass has sent all data before.
         HandOver(Purpose::Publication | Purpose::NamedData) => true,
         HandOver(Purpose::Offload) => {
-            // Behind a skipped quorum, a young row can complete an old upload whose parts they have.
+            // After a skipped quorum, a young row can complete an old upload of the holders.
             let is_recent_write = row.has_skipped_quorum && row.is_young;
             if !is_recent_write && (!row.is_data_young || row.is_completed_otherwise) {
                 // The holders may have dropped data that none of their rows names, and forgotten
@@ -127,7 +127,7 @@ pub(crate) fn decide_after_sending(row: &Evidence) -> Answer {
         (Some(Answer::Hold), _) => Answer::Hold,
         (_, HandOver(_)) if row.has_quorum => Answer::Leave(LeftTo::Offload),
         // A silent holder may have the row. A recovery cannot wait for each holder, because its
-        // node serves no reads meanwhile. It fails only if a peer that it has fetched from is silent.
+        // node serves no reads meanwhile. It fails only if a complete peer falls silent.
         (_, HandOver(_)) if !row.all_answered => Answer::Wait,
         (Some(_), HandOver(_)) => decide_undelivered(row),
         (Some(_), Recovery(role)) => keep_in_table(role),
