@@ -246,6 +246,35 @@ fn received_writes_and_equal_contents_are_not_named() {
     assert_eq!(disaster.cluster.count_held(0), 0);
 }
 
+/// The gateway's clock is so slow that its write seems to be from before the cut.
+#[test]
+fn an_unseen_write_of_a_slow_clock_is_named() {
+    const GATEWAY: usize = 3;
+    // Requests are signed with the cluster's time, so the gateway keeps that, and the others lead.
+    let set_lag = |cluster: &mut Cluster, minutes: u64| {
+        let lead = minutes * 60_000;
+        cluster.now.wall = Timestamp(cluster.now.wall.0 + cluster.skew[0] - lead);
+        cluster.skew = vec![lead, lead, lead, 0];
+        cluster.gossip_clocks();
+    };
+    // A lag of 14 minutes gives the row no date, and no observation sees the later lag of an hour.
+    for [lag_before_cut, lag_after_cut] in [[14, 14], [0, 60]] {
+        let mut disaster = Disaster::with_layout(build_layout(1, 4, |_| vec![0, 1, 2]));
+        set_lag(&mut disaster.cluster, lag_before_cut);
+        disaster.observe(2);
+        disaster.stop_survivor();
+        set_lag(&mut disaster.cluster, lag_after_cut);
+        disaster.serving = GATEWAY;
+        disaster.put("/bucket/replaced", "unseen");
+        set_lag(&mut disaster.cluster, 0);
+        disaster.continue_alone();
+        disaster.put("/bucket/replaced", "restored");
+        disaster.hand_over(0);
+        let held = [blocked("/bucket/replaced", Obstacle::Replaced)];
+        assert_eq!(disaster.list_held(0), held, "{lag_after_cut} minutes");
+    }
+}
+
 #[test]
 fn an_unseen_write_returns_as_an_older_version() {
     let mut disaster = Disaster::new();

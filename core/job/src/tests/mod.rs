@@ -22,6 +22,7 @@ mod named_data;
 mod objects;
 mod offload;
 mod old_drops;
+mod old_images;
 mod origin;
 mod page_sizes;
 mod passes;

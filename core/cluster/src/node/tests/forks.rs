@@ -133,6 +133,26 @@ fn no_request_passes_while_the_sides_of_a_fork_connect() {
 }
 
 #[test]
+fn a_lost_node_gets_a_role_before_its_hand_over_only_by_force() {
+    let mut net = start_fork();
+    continue_with(&mut net, 0, 2);
+    assert_continued(&mut net, &[2], 4);
+    let stage = |net: &mut Net, force| {
+        let roles = vec![(host_id(0), Some(role_in_zone(0)))];
+        let stage = control::Stage { roles, parameters: None, force };
+        net.with_node(2, |node, now| node.control(now, stage)).is_ok()
+    };
+    assert!(!stage(&mut net, false));
+    let replace = control::Replace { old: host_id(2), new: host_id(0) };
+    assert!(net.with_node(2, |node, now| node.control(now, replace)).is_err());
+    assert!(stage(&mut net, true));
+
+    net.with_node(0, |node, _| node.cluster.membership.info.handed_over = Some(4));
+    net.run_for(SECOND * 30);
+    assert!(stage(&mut net, false));
+}
+
+#[test]
 fn a_node_that_yields_keeps_its_copies_until_the_cluster_has_as_many_as_before() {
     let mut net = start_fork();
     let roles = vec![(host_id(0), Some(role_in_zone(0)))];
