@@ -16,6 +16,7 @@ mod deletion_race;
 mod digests;
 mod edits;
 mod events;
+mod failed_grants;
 mod forced_layout;
 mod growth;
 mod hung_disk;
