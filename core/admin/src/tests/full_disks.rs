@@ -2,6 +2,7 @@
 
 use mews_admin_api::api::ChoiceKind;
 use mews_cluster::{
+    node::gossip::PauseSummary,
     problem::{Subject, code},
     testing::create_disk,
 };
@@ -199,4 +200,22 @@ fn a_full_or_nearly_full_disk_has_an_answer_that_frees_unclaimed_data() {
     assert!(has_answer(&status));
     status.nodes[2].up = false;
     assert!(!has_answer(&status), "the repairs would only wait");
+}
+
+#[test]
+fn no_answer_frees_unclaimed_data_while_a_problem_puts_data_in_doubt() {
+    for (problem, count) in [(None, 2), (Some("data-loss".to_owned()), 0)] {
+        let mut nearly_full = three_nodes();
+        nearly_full.nodes[2].notices.holds.pause = Some(PauseSummary { until: None, problem });
+        let mut full = nearly_full.clone();
+        nearly_full.nodes[1].problems =
+            vec![code::NEARLY_FULL.report(Subject::Disk("data".into()), "Seen.")];
+        set_disks(&mut full.nodes[1], &[FILLED]);
+        let has_answer = |status: &&Status| {
+            let problems = cluster::get_status(status).problems.into_iter();
+            let mut choices = problems.filter_map(|it| it.remedy).flat_map(|it| it.choices);
+            choices.any(|it| it.kind == ChoiceKind::FreeUnclaimed)
+        };
+        assert_eq!([nearly_full, full].iter().filter(has_answer).count(), count);
+    }
 }

@@ -43,7 +43,10 @@ mod tests {
 
     use super::*;
     use crate::{
-        node::{Node, gossip::DiskReport},
+        node::{
+            Node,
+            gossip::{DiskReport, PauseSummary},
+        },
         testing::{create_disk, create_single_node},
     };
 
@@ -89,5 +92,17 @@ mod tests {
         node.cluster.membership.info.notices.holds.bytes = 10 << 30;
         assert_eq!(report_usage(&mut node, 94), []);
         assert_eq!(report_usage(&mut node, 95).len(), 1);
+    }
+
+    #[test]
+    fn deleted_data_counts_as_used_while_a_problem_puts_data_in_doubt() {
+        for (problem, count) in [(None, 0), (Some("data-loss".to_owned()), 1)] {
+            let mut node = create_single_node(Now::default());
+            let holds = &mut node.cluster.membership.info.notices.holds;
+            holds.bytes = 10 << 30;
+            holds.pause = Some(PauseSummary { until: None, problem });
+            assert_eq!(report_usage(&mut node, 84), []);
+            assert_eq!(report_usage(&mut node, 85).len(), count);
+        }
     }
 }
