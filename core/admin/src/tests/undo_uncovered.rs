@@ -1,13 +1,19 @@
 //! An undo fails if no trash covers the requested period for some shard.
 
-use mews_base::id::{BucketId, Position};
+use mews_base::{
+    date::to_iso8601,
+    id::{BucketId, Position},
+};
 use mews_cluster::{
     job::Job,
     node::{control::ReadStatus, status::NodeStatus},
 };
 use mews_core::testing::cluster::build_layout;
 
-use super::{undo::Store, *};
+use super::{
+    undo::{HOUR, Store},
+    *,
+};
 
 impl Store {
     /// An undo asks only the nodes in the status for their trash.
@@ -43,6 +49,27 @@ fn a_gap_is_uncovered_only_if_no_present_or_former_holder_has_its_trash() {
         assert_eq!(page["hasUncoveredGap"], true, "{holders:?}");
         assert!(page["summary"]["facts"].to_string().contains("No running node has a complete"));
     }
+}
+
+#[test]
+fn a_former_holder_covers_no_gap_that_began_after_it_left() {
+    let mut store = Store::new(2);
+    store.cluster.set_layouts(&[&build_layout(2, 2, |_| vec![0])], 2);
+    store.run_jobs(&[Job::Trash]);
+    store.mark_time();
+    let until = to_iso8601(store.cluster.now.wall);
+    store.cluster.set_layouts(&[&build_layout(3, 2, |_| vec![1])], 3);
+    store.run_jobs(&[Job::Trash]);
+    store.cluster.elapse(HOUR);
+    store.list_all_nodes_in_status();
+    assert!(!store.make_plan().has_uncovered_gap, "the successor has taken over in time");
+
+    // A start in which the job has not run breaks the trash.
+    store.cluster.hosts[1].view_mut().boot += 2;
+    store.run_jobs(&[Job::Trash]);
+    assert!(store.make_plan().has_uncovered_gap);
+    let plan = store.run_page(json!({ "dryRun": true, "until": until }));
+    assert!(!plan.has_uncovered_gap, "the former holder has seen the whole accident");
 }
 
 #[test]
