@@ -390,3 +390,30 @@ fn error_page_of_a_proxy_is_attributed_to_the_proxy() {
         assert!(failure.contains(reason), "{failure}");
     }
 }
+
+#[test]
+fn purge_fails_if_it_must_be_repeated() {
+    for (more, unknown, fails) in [(false, 0, false), (true, 0, true), (false, 1, true)] {
+        let answers = [
+            json!({ "names": [], "more": more }),
+            json!({
+                "blocksPurged": 1, "objectsDeleted": 2, "uploadsDeleted": 0, "versionsDeleted": 2,
+                "refsWithoutOwner": unknown, "more": more,
+            }),
+        ];
+        let connections = answers.map(|answer| {
+            let body = json!({ "success": { "1111": answer }, "error": {} });
+            vec![response_with_body(&body.to_string())]
+        });
+        let (address, _server) = start_server(connections.into());
+        let url = Some(address.to_string());
+        let token = Some("t0ken".to_owned());
+        let client = Client::new(AdminOptions { url, token, ..AdminOptions::default() }).unwrap();
+        let purge = block::BlockPurge { hashes: vec!["ab".repeat(32)], yes: true };
+        let args = block::BlockArgs { command: block::BlockCommand::Purge(purge) };
+        let output = block::run_block(&client, args).unwrap();
+        let (text, failure) = output.render(false, Screen::default());
+        assert!(text.contains("2 objects deleted"), "{text}");
+        assert_eq!(failure.is_some(), fails, "{text}");
+    }
+}
