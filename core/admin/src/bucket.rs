@@ -408,7 +408,23 @@ pub(super) async fn update(
         if removes_rules {
             bucket.lifecycle.set(Vec::new(), now);
         }
-        check_revision(update.if_revision.as_deref(), &stored, bucket)
+        check_revision(update.if_revision.as_deref(), &stored, bucket)?;
+        // After the check, which recognises a repeated call by an unchanged row.
+        if closes || (public.is_some() && !opens) {
+            bucket.public_read.renew(now);
+        }
+        if closes || matches!(site, Some(WebsiteChange::Off)) {
+            bucket.website.renew(now);
+        }
+        if closes {
+            bucket.policy.renew(now);
+            bucket.acl.renew(now);
+            bucket.public_access_block.renew(now);
+        }
+        if removes_rules {
+            bucket.lifecycle.renew(now);
+        }
+        Ok(())
     })
     .await?;
     if quotas.is_some() {

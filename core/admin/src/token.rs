@@ -260,7 +260,10 @@ pub(super) async fn update(
     let now = cx.now().wall;
     parsed.name.into_iter().for_each(|name| row.name.set(name, now));
     parsed.expires.into_iter().for_each(|expires| row.expires.set(expires, now));
-    parsed.scope.into_iter().for_each(|scope| row.scope.set(scope, now));
+    if let Some(scope) = parsed.scope {
+        row.scope.set(scope, now);
+        row.scope.renew(now);
+    }
     write_changed_token(cx, id, &row).await?;
     Ok(describe_token(id, &row, now))
 }

@@ -160,6 +160,9 @@ pub async fn update(cx: &Cx, id: &str, settings: &KeySettings) -> Result<AccessK
     let now = cx.now().wall;
     let change = |key: &mut AccessKeyRow| {
         settings.apply(key, now);
+        if settings.create_bucket == Some(false) {
+            key.create_bucket.renew(now);
+        }
         Ok(())
     };
     edit_row(cx, id, change).await
@@ -272,7 +275,9 @@ pub async fn grant_permissions(
         *permissions = permissions.union(granted);
         Ok(())
     };
-    edit_permissions(cx, bucket, id, change).await
+    bucket::get(cx, bucket).await?;
+    let now = cx.now().wall;
+    edit_row(cx, id, |key| change_permissions(key, bucket, now, change)).await.map(drop)
 }
 
 /// Removes permissions for a bucket or a prefix, and for all longer prefixes. Then fails if a
@@ -295,7 +300,18 @@ pub async fn revoke_permissions(
         }
         Ok(())
     };
-    edit_permissions(cx, bucket, id, change).await?;
+    bucket::get(cx, bucket).await?;
+    let now = cx.now().wall;
+    let revoke = |key: &mut AccessKeyRow| -> Result<(), Error> {
+        change_permissions(key, bucket, now, change)?;
+        // Also without an entry, because a failed grant may have been the key's first.
+        key.prefixes.entry(bucket).or_default().renew(now);
+        if prefix.is_none() {
+            key.buckets.entry(bucket).or_default().renew(now);
+        }
+        Ok(())
+    };
+    edit_row(cx, id, revoke).await?;
     let Some(prefix) = prefix else { return Ok(()) };
     let key = get(cx, id).await?;
     let shorter =
@@ -311,28 +327,23 @@ pub async fn revoke_permissions(
 }
 
 /// Changes the permissions of a key for the whole bucket, and those for prefixes.
-async fn edit_permissions(
-    cx: &Cx,
+fn change_permissions(
+    key: &mut AccessKeyRow,
     bucket: BucketId,
-    id: &str,
+    now: Timestamp,
     change: impl Fn(&mut Permissions, &mut PrefixPermissions) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    bucket::get(cx, bucket).await?;
-    let now = cx.now().wall;
-    let change = |key: &mut AccessKeyRow| {
-        let mut whole = key.permissions(bucket);
-        let mut prefixes = key.prefix_permissions(bucket);
-        change(&mut whole, &mut prefixes)?;
-        prefixes.retain(|_, granted| *granted != Permissions::default());
-        if whole != key.permissions(bucket) {
-            key.buckets.entry(bucket).or_default().set(whole, now);
-        }
-        if prefixes != key.prefix_permissions(bucket) {
-            key.prefixes.entry(bucket).or_default().set(prefixes, now);
-        }
-        Ok(())
-    };
-    edit_row(cx, id, change).await.map(drop)
+    let mut whole = key.permissions(bucket);
+    let mut prefixes = key.prefix_permissions(bucket);
+    change(&mut whole, &mut prefixes)?;
+    prefixes.retain(|_, granted| *granted != Permissions::default());
+    if whole != key.permissions(bucket) {
+        key.buckets.entry(bucket).or_default().set(whole, now);
+    }
+    if prefixes != key.prefix_permissions(bucket) {
+        key.prefixes.entry(bucket).or_default().set(prefixes, now);
+    }
+    Ok(())
 }
 
 /// The ID of the operator where responses and policies name an access key.

@@ -100,6 +100,9 @@ pub(crate) async fn put_bucket_acl(cx: &Cx, call: &S3Call) -> Result<Response, S
     let change = |row: &mut BucketRow| {
         check_acl_allowed(row, acl)?;
         row.acl.set(acl, now);
+        if acl == Acl::Private {
+            row.acl.renew(now);
+        }
         Ok(())
     };
     setting::edit_bucket(cx, call, change).await?;

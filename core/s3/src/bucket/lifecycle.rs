@@ -129,6 +129,7 @@ pub(crate) struct BucketLifecycle;
 impl Setting for BucketLifecycle {
     type Value = Vec<LifecycleRule>;
     type Row = BucketRow;
+    const RENEWS_DELETION: bool = true;
     const UNSET_ERROR: Option<(Code, &str)> =
         Some((Code::NoSuchLifecycleConfiguration, "The lifecycle configuration does not exist"));
     // Terraform waits until the configuration has this default. Without transitions, it has no

@@ -92,6 +92,7 @@ pub(crate) async fn delete_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Respo
         setting::check_revision(call, &row.policy.value, &None)?;
         check_website_is_unlimited(row)?;
         row.policy.set(None, now);
+        row.policy.renew(now);
         Ok(())
     };
     setting::edit_bucket(cx, call, change).await?;

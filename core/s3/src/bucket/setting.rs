@@ -38,6 +38,9 @@ pub(crate) trait Setting {
     const RESPONSE_HEADER: Option<(&str, &str)> = None;
     /// Whether writes of objects depend on it ([`Guard::Rules`](mews_store::Guard::Rules)).
     const GUARDS_WRITES: bool = false;
+    /// Whether a deletion gets a new stamp even if it finds no value. Otherwise, a failed PUT that
+    /// only an absent node has could still publish or delete objects.
+    const RENEWS_DELETION: bool = false;
     /// The error for a bucket without this setting. `None` prints the default value.
     const UNSET_ERROR: Option<(Code, &str)>;
 
@@ -205,6 +208,9 @@ pub(super) async fn store_setting<S: Setting>(
         // A revision that still matches shows that the edit is missing, whatever came in between.
         if !is_replaced || call.request.header(IF_REVISION_HEADER).is_some() {
             field.set(value.clone(), date);
+            if S::RENEWS_DELETION && value == S::Value::default() {
+                field.renew(date);
+            }
             written_at = Some(field.at);
         }
         Ok(())

@@ -69,6 +69,7 @@ impl Setting for BucketWebsite {
     type Value = Option<Website>;
     type Row = BucketRow;
     const NEEDS_DIGEST: bool = false;
+    const RENEWS_DELETION: bool = true;
     const UNSET_ERROR: Option<(Code, &str)> = Some((
         Code::NoSuchWebsiteConfiguration,
         "The specified bucket does not have a website configuration",

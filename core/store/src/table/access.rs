@@ -34,6 +34,15 @@ impl<T: PartialEq> Lww<T> {
             *self = Self { at: Stamp::later_than(now, self.at), value };
         }
     }
+
+    /// Stamps the value even if it is unchanged, so that it wins against an earlier, failed write
+    /// that only an absent node has. Idempotent for one `now`, as edits require.
+    ///
+    /// Only for calls that withdraw something. Some stamps also serve as dates, such as those of an
+    /// expiry and of public access, and clients write equal settings again at each start.
+    pub fn renew(&mut self, now: Timestamp) {
+        self.at = self.at.max(Stamp::from_wall(now));
+    }
 }
 
 impl<T: Default + PartialEq> Lww<T> {
