@@ -391,10 +391,13 @@ impl Offer {
     }
 }
 
-/// The answer that frees unclaimed data, if each storage node can take that order now.
+/// The answer that frees unclaimed data, if each storage node can take that order now. It is not
+/// offered while data is in doubt, because the contents of lost objects may be unclaimed.
 pub(super) fn list_freeing_choices(status: &Status) -> Vec<Choice> {
     let are_all_up = status.list_storage_nodes().into_iter().all(|node| status.is_up(node));
-    if !are_all_up {
+    let is_in_doubt =
+        status.nodes.iter().any(|node| node.up && node.notices.holds.is_paused_by_problem());
+    if !are_all_up || is_in_doubt {
         return Vec::new();
     }
     let offer = Offer::new(ChoiceKind::FreeUnclaimed, Some(Action::FreeUnclaimed));

@@ -206,7 +206,7 @@ codes! {
     NEARLY_FULL = "nearly-full": Warning, Later, Own, Sound,
         meaning: "A disk, or the quota of a bucket or key, is 85 % full. If you accept the \
             warning, it returns at 95 %. Deleted data that is kept only for an undo counts as \
-            free.",
+            free, unless a problem has put data in doubt.",
         way: Ask(Question::Weakness, "Delete objects, add a disk, or raise the quota.");
     QUOTA_FULL = "quota-full": Warning, Soon, Own, Sound,
         meaning: "Uploads are being rejected because they exceed the quota of a bucket or key. The \

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    node::gossip::DiskFill,
+    node::gossip::{DiskFill, HoldSummary},
     problem::{Problem, Subject, code, fill},
 };
 
@@ -12,9 +12,15 @@ use crate::{
 pub(super) struct FillingDisks(BTreeMap<String, u8>);
 
 impl FillingDisks {
-    /// `held_bytes` stay on the data disks only for an undo. They yield to new data, and so count
-    /// as free.
-    pub(super) fn find_problems(&mut self, fills: &[DiskFill], held_bytes: u64) -> Vec<Problem> {
+    /// Deleted data yields to new data, and so counts as free. After a loss, it may be all that is
+    /// left of an object, so it counts as used, and the warning comes before it yields.
+    pub(super) fn find_problems(
+        &mut self,
+        fills: &[DiskFill],
+        holds: &HoldSummary,
+    ) -> Vec<Problem> {
+        let is_in_doubt = holds.is_paused_by_problem();
+        let held_bytes = if is_in_doubt { 0 } else { holds.bytes };
         let data = fills.iter().filter(|disk| !disk.is_metadata);
         let data_bytes: u128 = data.map(|disk| u128::from(disk.used)).sum();
         let before = std::mem::take(&mut self.0);
@@ -28,7 +34,10 @@ impl FillingDisks {
             self.0.insert(path.clone(), step);
             let kind = if *is_metadata { "metadata" } else { "data" };
             // Exact figures would cause gossip all the time.
-            let seen = format!("The {kind} disk {path} has reached {step} % of its size.");
+            let mut seen = format!("The {kind} disk {path} has reached {step} % of its size.");
+            if is_in_doubt && !*is_metadata {
+                seen += " If it fills up, deleted data that may be the last copy is purged.";
+            }
             let problem = code::NEARLY_FULL.report(Subject::Disk(path.clone()), seen);
             problems.push(problem.acceptable(fill::format_extent(step)));
         }

@@ -149,8 +149,8 @@ impl Health {
             )
         });
         self.problems.set(now, code::NO_INODES, no_inodes, cluster);
-        let held_bytes = cluster.membership.info.notices.holds.bytes;
-        let nearly_full = self.filling.find_problems(&disks.fills, held_bytes);
+        let holds = &cluster.membership.info.notices.holds;
+        let nearly_full = self.filling.find_problems(&disks.fills, holds);
         self.problems.set(now, code::NEARLY_FULL, nearly_full, cluster);
     }
 

@@ -283,6 +283,14 @@ pub struct HoldSummary {
     pub pause: Option<PauseSummary>,
 }
 
+impl HoldSummary {
+    /// Whether a problem has put data in doubt. A pause alone also follows each harmless
+    /// replacement of a node.
+    pub fn is_paused_by_problem(&self) -> bool {
+        self.pause.as_ref().is_some_and(|pause| pause.problem.is_some())
+    }
+}
+
 /// A node keeps its deleted data because data is in doubt, or was within the last day.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseSummary {
