@@ -11,7 +11,7 @@ use mews_base::{
 use mews_cluster::{node::control, task::Cx, view::Ring};
 use mews_store::{table::access::BucketRow, trash::EarlierCoverage};
 
-use super::{bucket::UndoSource, coverage::has_quorums, listing::KeyPage};
+use super::{bucket::UndoSource, coverage::has_quorums, listing::KeyPage, period::Period};
 
 /// A new store creates its first bucket a moment before its trash begins. That is not worth a gap
 /// in each plan.
@@ -21,6 +21,10 @@ const START_DELAY_MAX: Duration = Duration::from_secs(2);
 /// moves on, and which each node reads from its own clock. Without this margin, every undo that
 /// reaches back to the horizon would seem to have a gap.
 const HORIZON_MARGIN: Duration = Duration::from_mins(15);
+
+/// The trash of a successor begins a moment after its predecessor has given up the partition, and
+/// each node dates that by its own clock.
+const HANDOVER_MARGIN: Duration = Duration::from_mins(15);
 
 /// The trash of one node, as far as it concerns one bucket.
 #[derive(Clone, Debug)]
@@ -105,15 +109,15 @@ pub(super) fn list_gaps(
     gaps
 }
 
-/// Whether some shard has no present or former holder whose trash covers the requested part of the
-/// undo period. A quorum would be too much to ask: after a node has joined, or has replaced another
-/// one, each undo would fail for four days.
+/// Whether the trashes of some shard's present and former holders leave a gap in the requested part
+/// of the undo period. A quorum would be too much to ask: after a node has joined, or has replaced
+/// another one, each undo would fail for four days.
 pub(super) fn has_uncovered_gap(
     cx: &Cx,
     source: &UndoSource,
     trashes: &[TrashSource],
     horizon: Timestamp,
-    since: Timestamp,
+    period: Period,
 ) -> bool {
     let view = cx.view();
     let period_start = match view.config.tuning.trash_lifetime() {
@@ -121,15 +125,29 @@ pub(super) fn has_uncovered_gap(
         Some(lifetime) if horizon == Timestamp(0) => cx.now().wall.before(lifetime),
         Some(_) | None => horizon,
     };
-    let from = since.max(period_start.after(HORIZON_MARGIN));
+    let start = period.since.max(period_start.after(HORIZON_MARGIN));
+    let now = cx.now().wall;
+    let end = period.until.map_or(now, |until| until.min(now));
     let is_covered = |shard| {
         let (holders, sources) = (view.ring.holders(shard), view.ring.sources(shard));
-        // A former holder knows nothing of a period that began after it had left.
-        let has_held = |trash: &&TrashSource| {
-            holders.contains(&trash.node)
-                || (sources.contains(&trash.node) && trash.released_at.is_none_or(|at| from <= at))
+        // A former holder knows nothing of the time after it left, so another must take over.
+        let find_end = |trash: &TrashSource| match trash.released_at {
+            Some(at) if !holders.contains(&trash.node) => at,
+            Some(_) | None => Timestamp(u64::MAX),
         };
-        trashes.iter().filter(has_held).any(|trash| trash.covers_shard(&source.row, shard, from))
+        let mut from = start;
+        loop {
+            let covering = trashes.iter().filter(|trash| {
+                sources.contains(&trash.node) && trash.covers_shard(&source.row, shard, from)
+            });
+            let Some(reached) = covering.map(find_end).max().filter(|at| from <= *at) else {
+                return false;
+            };
+            from = reached.after(HANDOVER_MARGIN);
+            if from >= end {
+                return true;
+            }
+        }
     };
     !source.list_positions().into_iter().all(is_covered)
 }

@@ -104,7 +104,7 @@ async fn undo_page(
         page.gaps.clear();
     }
     let horizon = gaps::find_horizon(cx).await;
-    page.has_uncovered_gap = gaps::has_uncovered_gap(cx, &source, &listed.trashes, horizon, since);
+    page.has_uncovered_gap = gaps::has_uncovered_gap(cx, &source, &listed.trashes, horizon, period);
     let earlier_gap = gaps::find_earlier_gap(ring, &source, &listed, horizon, since);
     page.earlier_gap_until = earlier_gap.map(date::to_iso8601);
     let until = period.build_until(ring, &source, &listed, &cursor);
