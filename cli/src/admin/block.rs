@@ -108,7 +108,14 @@ pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
             let body = api::PurgeRequest(args.hashes);
             require_confirmation(args.yes, &describe_purge(client, &body)?)?;
             let json = find::call_nodes(client, call::PurgeBlocks, "self", &body)?;
-            Output::per_node(json, show_purge_result)
+            let answers = json.parse()?;
+            let is_incomplete =
+                answers.success.values().any(|it| it.more || it.refs_without_owner != 0);
+            let mut output = Output::per_node(json, show_purge_result)?;
+            if is_incomplete && output.failure.is_none() {
+                output.failure = Some("the purge is incomplete; repeat this command".to_owned());
+            }
+            Ok(output)
         }
     }
 }
