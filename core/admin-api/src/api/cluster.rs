@@ -102,8 +102,8 @@ pub struct UndoResp {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct UndoPauseResp {
-    /// The end of the pause. While the doubt lasts, it stays about a day ahead. Null until the
-    /// nodes agree on the time.
+    /// The end of the pause. While the doubt lasts, it stays about a day ahead. Null only if
+    /// the pausing nodes run 0.10.0, and do not agree on the time yet.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub until: Option<String>,
     /// The code of a problem that has put data in doubt. Null if a loss or a recovery has raised
