@@ -51,6 +51,8 @@ features! {
     BackupSchedule = 11,
     /// The state of a full disk has the space that a compaction of the database would free.
     DiskCompaction = 11,
+    /// An object that the operator has restored from a returning node has the time of that.
+    PublicationTime = 11,
 }
 
 /// A compatibility level; see the [module](self).

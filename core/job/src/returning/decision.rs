@@ -130,6 +130,11 @@ pub(crate) fn decide_after_sending(row: &Evidence) -> Answer {
         // node serves no reads meanwhile. It fails only if a complete peer falls silent.
         (_, HandOver(_)) if !row.all_answered => Answer::Wait,
         (Some(_), HandOver(_)) => decide_undelivered(row),
+        // The operator has undone this very deletion, which only an old database remembers. A
+        // hand-over still sends it, because it may also send the drops of the object's data.
+        (_, Recovery(_)) if row.is_overruled && row.holders_row == HolderRow::Earlier => {
+            Answer::Forget
+        }
         (Some(_), Recovery(role)) => keep_in_table(role),
         // The tombstone deletes nothing that the holders have.
         (None, HandOver(_)) if row.state == RowState::Tombstone => Answer::Leave(LeftTo::Offload),

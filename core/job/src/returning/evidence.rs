@@ -137,6 +137,8 @@ pub(crate) struct Evidence {
     /// One node acknowledges writes alone.
     pub is_dangerous: bool,
     pub reports: Reports,
+    /// The row is the tombstone of an object that the operator has published since.
+    pub is_overruled: bool,
     /// Another holder holds the object back. Asked if the row may be from that holder, because this
     /// node has fetched from recovering nodes.
     pub is_held_elsewhere: Finding,
@@ -189,6 +191,7 @@ impl Evidence {
             has_foreign_rows: false,
             is_dangerous: false,
             reports: Reports::None,
+            is_overruled: false,
             is_held_elsewhere: Finding::NotAsked,
             is_pending_marker: Finding::NotAsked,
             hiding_cause: None,

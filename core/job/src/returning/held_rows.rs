@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use mews_base::level::Feature;
 use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx};
 use mews_domain::{
     bucket::name::build_export_name,
@@ -260,7 +261,7 @@ pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerErro
             }
             Some(Fate::Present) => {}
             Some(Fate::Returns | Fate::ReturnsRenamed) | None => {
-                ops.push(plan_publication(held_key, value)?);
+                ops.push(plan_publication(cx, held_key, value)?);
             }
         }
         ops.push(remove_op(Table::Meta, held_key.clone()));
@@ -309,10 +310,14 @@ pub(crate) async fn remove_marks(cx: &Cx) -> Result<(), PeerError> {
     Ok(())
 }
 
-fn plan_publication(held_key: &[u8], held_value: &Stored) -> Result<Op, PeerError> {
+fn plan_publication(cx: &Cx, held_key: &[u8], held_value: &Stored) -> Result<Op, PeerError> {
     let (table, row_key) = parse_key(held_key)?;
     let (value, inline) = meta::HELD_ROWS.decode(held_value)?;
-    let value = ByteBuf::into_vec(value);
+    let mut value = ByteBuf::into_vec(value);
+    if table == Table::Object && cx.view().supports(Feature::PublicationTime) {
+        let published_at = Some(cx.view().median_time(cx.now()).date());
+        value = table::encode(&ObjectRow { published_at, ..table::decode(table, &value)? });
+    }
     let inline = digest::to_inline_bytes(inline);
     Ok(Op::Merge { table, key: row_key.to_vec(), value, inline })
 }

@@ -25,7 +25,13 @@ use mews_cluster::{
     view::{Consistency, View},
 };
 use mews_domain::loss::{WITNESS_KEY, Witness};
-use mews_store::{Answer, Read, Stored, Table};
+use mews_store::{
+    Answer, Read, Stored, Table,
+    table::{
+        self,
+        object::{Content, ObjectRow},
+    },
+};
 
 use super::{origin, witness};
 use crate::facts::offload_progress::read_clean_version;
@@ -124,7 +130,21 @@ impl Judge {
 
 /// Whether no tombstone of a row that was written at this time can have been collected yet.
 pub(crate) fn is_young(cx: &Cx, written: Timestamp) -> bool {
-    let delay = cx.view().config.tombstone_delay;
+    !cx.view().median_time(cx.now()).may_have_reached(find_collection_time(cx.view(), written))
+}
+
+/// The earliest time at which the holders collect a tombstone that was written at this time.
+fn find_collection_time(view: &View, written: Timestamp) -> Timestamp {
+    let delay = view.config.tombstone_delay;
     // An eighth less, because clocks differ.
-    !cx.view().median_time(cx.now()).may_have_reached(written.after(delay - delay / 8))
+    written.after(delay - delay / 8)
+}
+
+/// Whether the operator has published a holder's row after the holders had collected a deletion of
+/// this time. A client's later deletion never counts, unless its clock is almost a day behind.
+pub(crate) fn overrules_deletion(view: &View, theirs: &Stored, deleted: Timestamp) -> bool {
+    table::decode::<ObjectRow>(Table::Object, theirs).is_ok_and(|row| {
+        row.content != Content::Deleted
+            && row.published_at.is_some_and(|at| at >= find_collection_time(view, deleted))
+    })
 }

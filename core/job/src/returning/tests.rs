@@ -52,6 +52,8 @@ fn list_evidence(occasion: Occasion, table: Table) -> Vec<Evidence> {
         if table == Table::Object {
             vary!(rows, is_held_elsewhere, FINDINGS);
             vary!(rows, is_pending_marker, FINDINGS);
+            vary!(rows, is_overruled, BOOLS);
+            rows.retain(|row| !row.is_overruled || row.state == RowState::Tombstone);
         }
         return rows;
     }
@@ -94,9 +96,10 @@ fn is_owner(table: Table) -> bool {
 }
 
 #[test]
-fn row_is_forgotten_only_with_the_proof_of_the_judge() {
+fn object_is_forgotten_only_with_the_proof_of_the_judge() {
     for row in list_all_evidence().filter(|row| decide_after_sending(row) == Answer::Forget) {
-        assert_eq!(row.verdict, Verdict::Deleted, "{row:?}");
+        let is_overruled_deletion = row.state == RowState::Tombstone && row.is_overruled;
+        assert!(row.verdict == Verdict::Deleted || is_overruled_deletion, "{row:?}");
         match row.occasion {
             Recovery(_) => assert!(row.holders_row <= HolderRow::Earlier, "{row:?}"),
             HandOver(_) => assert!(row.all_answered && !row.has_quorum, "{row:?}"),

@@ -34,13 +34,8 @@ use mews_domain::{
 use mews_store::{
     Batch, Guard, Op, Outcome, Rows, Stored, Table,
     digest::{CompareQuery, RowHash, RowKey, SHARDED_TABLES},
-    table::{
-        self,
-        block::BlockRefRow,
-        key,
-        object::{Content, ObjectRow},
-        upload::UploadRow,
-    },
+    table::{self, block::BlockRefRow, key, object::ObjectRow},
+    tombstone,
 };
 
 use super::{
@@ -56,7 +51,7 @@ use crate::{
     pacing::{rest_after_page, run_concurrently},
     returning::{
         decision::{Answer, decide_after_sending},
-        evidence::{Evidence, Finding, HolderRow, Occasion, Reports, Role},
+        evidence::{Evidence, Finding, HolderRow, Occasion, Reports, Role, RowState},
         held_rows,
         judge::{self, Judge, Testimony},
         origin, plan_part_cleanup,
@@ -90,6 +85,7 @@ struct SuspectRow {
     key: Vec<u8>,
     value: Vec<u8>,
     written: Timestamp,
+    state: RowState,
 }
 
 impl SuspectRow {
@@ -203,9 +199,9 @@ impl SyncRun<'_> {
     ) -> Result<Vec<SuspectRow>, SyncError> {
         let suspect = |(key, value): (Vec<u8>, Stored)| {
             let value = value.sound()?;
-            let written = find_live_write_time(range.0, &key, &value)?;
+            let (written, state) = classify_row(range.0, &key, &value)?;
             let is_suspect = judge.has_foreign_rows || !judge::is_young(self.cx, written);
-            is_suspect.then_some(SuspectRow { range, key, value, written })
+            is_suspect.then_some(SuspectRow { range, key, value, written, state })
         };
         let old: Vec<SuspectRow> = rows.into_iter().filter_map(suspect).collect();
         if old.is_empty() {
@@ -312,7 +308,11 @@ impl SyncRun<'_> {
             && origin::UNJUDGED_ROWS.exists(self.cx).await?;
         let mut examined = Vec::new();
         for (at, row) in rows.iter().enumerate() {
+            let mut theirs = answers.values().filter_map(|it| it.values.get(at)?.as_ref());
             let mut evidence = Evidence {
+                state: row.state,
+                is_overruled: row.state == RowState::Tombstone
+                    && theirs.any(|it| judge::overrules_deletion(self.cx.view(), it, row.written)),
                 is_young: judge::is_young(self.cx, row.written),
                 holders_row: HolderRow::compare_all(table, &row.value, answers.values(), at),
                 verdict: judge.judge_missing_row(self.cx.view(), position, row.written, &answers),
@@ -430,19 +430,15 @@ fn describe_position(
     }
 }
 
-/// When a row was written. `None` for tombstones, and for rows that do not decode.
-fn find_live_write_time(table: Table, row_key: &[u8], value: &[u8]) -> Option<Timestamp> {
-    let id = if table == Table::Object {
-        let row: ObjectRow = table::decode(table, value).ok()?;
-        return (row.content != Content::Deleted).then(|| row.stamped_at());
-    } else if table == Table::Upload {
-        let row: UploadRow = table::decode(table, value).ok()?;
-        key::parse_key_and_id(row_key).filter(|_| row.is_open()).map(|parts| parts.1)
-    } else if table == Table::BlockRef {
-        let row: BlockRefRow = table::decode(table, value).ok()?;
-        key::parse_block_ref(row_key).filter(|_| row.is_live()).map(|parts| parts.1)
-    } else {
-        return row_origin::find_write_time(table, row_key, value);
-    };
-    id.map(|id| id.stamp().wall())
+/// When a row was written, and whether it is live. `None` for rows that do not decode, and for
+/// tombstones that always spread.
+fn classify_row(table: Table, row_key: &[u8], value: &[u8]) -> Option<(Timestamp, RowState)> {
+    let written = row_origin::find_write_time(table, row_key, value)?;
+    if table == Table::Intent || !tombstone::is_tombstone(table, value).ok()? {
+        return Some((written, RowState::Live));
+    }
+    let row: ObjectRow = table::decode(table, value).ok().filter(|_| table == Table::Object)?;
+    // A delete marker destroys nothing, and its two rows must share one fate.
+    let is_marker = row.to_version_row(row_key, false).is_some();
+    (!is_marker).then_some((written, RowState::Tombstone))
 }

@@ -63,6 +63,10 @@ pub struct ObjectRow {
     /// Only in an object row that a promotion has written. See [`ObjectRow::promotion`].
     #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
     pub promoted: Option<Box<VersionPlace>>,
+    /// When the operator has restored this row from a returning node. It orders nothing, but shows
+    /// an old snapshot that its deletion of the row is overruled.
+    #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
+    pub published_at: Option<Timestamp>,
 }
 
 /// The kind of version row that keeps a version.
@@ -195,6 +199,7 @@ impl ObjectRow {
             vote: None,
             predecessors: Vec::new(),
             promoted: None,
+            published_at: None,
         }
     }
 
@@ -217,6 +222,7 @@ impl ObjectRow {
             vote: None,
             predecessors: Vec::new(),
             promoted: None,
+            published_at: None,
         }
     }
 
@@ -261,6 +267,7 @@ impl ObjectRow {
             vote: _,
             predecessors: _,
             promoted: _,
+            published_at: _,
         } = self;
         (version, content, copy_source, cas_order)
             == (&other.version, &other.content, &other.copy_source, &other.cas_order)
@@ -288,7 +295,8 @@ impl ObjectRow {
 
     /// When the row was written or last changed.
     pub fn changed_at(&self) -> Stamp {
-        // A vote changes nothing that users see. The other fields never change without a new stamp.
+        // A vote or a publication changes nothing that users see. The other fields never change
+        // without a new stamp.
         let Self {
             attrs,
             lock,
@@ -302,6 +310,7 @@ impl ObjectRow {
             vote: _,
             predecessors: _,
             promoted: _,
+            published_at: _,
         } = self;
         let locked = lock.and_then(|lock| lock.ballot).map_or(Stamp(0), VersionId::stamp);
         self.stamp().max(attrs.changed_at()).max(locked)
