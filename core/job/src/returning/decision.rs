@@ -159,19 +159,23 @@ fn decide_deleted(row: &Evidence) -> Answer {
         (HandOver(_), Table::Object | Table::Upload) => Answer::Forget,
         // A held object may need the row, and the offload waits for the operator's answer.
         (HandOver(_), _) => Answer::Leave(LeftTo::Offload),
-        (Recovery(_), Table::Object) => match (row.is_pending_marker, row.is_held_elsewhere) {
-            (Finding::NotAsked | Finding::Unanswered, _) => Answer::Wait,
-            // The proof covers only this database's own rows, and forgetting the object would drop
-            // its data on the other holder too.
-            (_, Finding::Yes | Finding::Unanswered) => Answer::Hold,
-            (_, Finding::No | Finding::NotAsked) => Answer::Forget,
-        },
-        (Recovery(role), Table::BlockRef) => match row.is_listed {
-            Finding::NotAsked => Answer::Wait,
-            // A surplus reference only wastes space, but a missing one loses a block.
-            Finding::Yes | Finding::Unanswered => keep_in_table(role),
-            Finding::No => Answer::Forget,
-        },
+        // The pass asks these questions only now, because each costs a read for one row.
+        (Recovery(_), Table::Object) if row.is_pending_marker != Finding::No => Answer::Wait,
+        (Recovery(_), Table::BlockRef) if row.is_listed == Finding::NotAsked => Answer::Wait,
+        // A surplus reference only wastes space, but a missing one loses a block.
+        (Recovery(role), Table::BlockRef) if row.is_listed != Finding::No => keep_in_table(role),
+        // Old images may have acknowledged the row among themselves. The rows of its data stay in
+        // their tables, where an export finds them. A reference is held, to outlast the offload.
+        (
+            Recovery(Role::FormerHolder),
+            Table::Intent | Table::BlockList | Table::Manifest | Table::Part,
+        ) if row.postdates_layout => Answer::Leave(LeftTo::Owner),
+        (Recovery(_), _) if row.postdates_layout => Answer::Hold,
+        // The proof covers only this database's own rows, and forgetting a fetched object would
+        // drop its data on the other holder too.
+        (Recovery(_), _) if matches!(row.is_held_elsewhere, Finding::Yes | Finding::Unanswered) => {
+            Answer::Hold
+        }
         (Recovery(_), _) => Answer::Forget,
     }
 }

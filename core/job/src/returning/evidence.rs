@@ -137,6 +137,8 @@ pub(crate) struct Evidence {
     /// One node acknowledges writes alone.
     pub is_dangerous: bool,
     pub reports: Reports,
+    /// The row was written under a layout that the holders had left behind.
+    pub postdates_layout: bool,
     /// The row is the tombstone of an object that the operator has published since.
     pub is_overruled: bool,
     /// Another holder holds the object back. Asked if the row may be from that holder, because this
@@ -191,6 +193,7 @@ impl Evidence {
             has_foreign_rows: false,
             is_dangerous: false,
             reports: Reports::None,
+            postdates_layout: false,
             is_overruled: false,
             is_held_elsewhere: Finding::NotAsked,
             is_pending_marker: Finding::NotAsked,

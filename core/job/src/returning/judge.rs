@@ -77,6 +77,8 @@ pub(crate) struct Judge {
     pub has_skipped_quorum: bool,
     /// See [`origin::may_have_written_alone`]. Only a recovery can find that out.
     pub may_have_written_alone: bool,
+    /// Whether a recovering database has last vouched for a layout that is retired by now.
+    has_retired_layout: bool,
     /// See [`witness::read_compared_time`].
     compared: Timestamp,
 }
@@ -88,8 +90,34 @@ impl Judge {
             has_foreign_rows: origin::has_foreign_rows(cx).await?,
             has_skipped_quorum: cx.view().ring.forced_version() > clean_version,
             may_have_written_alone: false,
+            has_retired_layout: false,
             compared: witness::read_compared_time(cx).await?,
         })
+    }
+
+    pub async fn load_for_recovery(cx: &Cx) -> Result<Self, PeerError> {
+        let Some(vouched) = origin::read_vouched_version(cx).await? else {
+            return Self::load(cx).await;
+        };
+        Ok(Self {
+            may_have_written_alone: origin::may_have_written_alone(cx, vouched).await,
+            has_retired_layout: vouched < cx.view().ring.oldest(),
+            ..Self::load(cx).await?
+        })
+    }
+
+    /// Whether a row was written after one of these holders had moved on from this database's
+    /// layout. Only a quorum of old images can have acknowledged it, which no witness would know.
+    pub fn postdates_layout<'a>(
+        self,
+        view: &View,
+        written: Timestamp,
+        holders: impl Iterator<Item = &'a Testimony>,
+    ) -> bool {
+        // For clocks that differ.
+        let slack = view.config.tombstone_delay / 8;
+        let mut witnesses = holders.filter_map(|testimony| testimony.witness);
+        self.has_retired_layout && witnesses.any(|it| it.complete_since.after(slack) < written)
     }
 
     /// The judge of rows that a hand-over has found on a write quorum, or superseded there, at
@@ -99,6 +127,7 @@ impl Judge {
             has_foreign_rows: false,
             has_skipped_quorum: false,
             may_have_written_alone: false,
+            has_retired_layout: false,
             compared: self.compared.max(since),
         }
     }

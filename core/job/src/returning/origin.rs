@@ -74,22 +74,23 @@ pub(crate) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
     commit_local(cx, ops).await
 }
 
-/// Whether this recovering node may have acknowledged writes alone, by an outdated layout with one
-/// copy. A restored image does so until a peer answers, and no later holder gets these writes.
-pub(crate) async fn may_have_written_alone(cx: &Cx) -> Result<bool, PeerError> {
+/// The layout for which this recovering node has last vouched. `None` if the database is known to
+/// have lost rows: it has then begun with its recovery, and acknowledged nothing.
+pub(crate) async fn read_vouched_version(cx: &Cx) -> Result<Option<u64>, PeerError> {
     let stored = get_value(cx, Table::Meta, SYNCED_LAYOUT_KEY).await?.and_then(Stored::sound);
     let bytes = stored.and_then(|value| <[u8; 8]>::try_from(value).ok());
-    let synced = bytes.map_or(ROWS_LOST, u64::from_be_bytes);
-    // A database that is known to have lost rows begins with its recovery.
-    if synced == ROWS_LOST {
-        return Ok(false);
-    }
+    Ok(bytes.map(u64::from_be_bytes).filter(|version| *version != ROWS_LOST))
+}
+
+/// Whether this recovering node may have acknowledged writes alone, by an outdated layout with one
+/// copy. A restored image does so until a peer answers, and no later holder gets these writes.
+pub(crate) async fn may_have_written_alone(cx: &Cx, synced: u64) -> bool {
     let lineage = cx.ask(control::ReadStatus).await.lineage;
     // A pruned layout may have had one copy.
     let was_sole_holder = lineage.layout(synced).is_none_or(|layout| {
         layout.parameters.replication == 1 && layout.storage.contains(&cx.view().node)
     });
-    Ok(was_sole_holder && synced < lineage.version())
+    was_sole_holder && synced < lineage.version()
 }
 
 /// Records that the database has rows from now on that no write quorum has.

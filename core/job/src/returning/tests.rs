@@ -49,6 +49,7 @@ fn list_evidence(occasion: Occasion, table: Table) -> Vec<Evidence> {
         vary!(rows, has_foreign_rows, BOOLS);
         vary!(rows, is_dangerous, BOOLS);
         vary!(rows, reports, REPORTS);
+        vary!(rows, postdates_layout, BOOLS);
         if table == Table::Object {
             vary!(rows, is_held_elsewhere, FINDINGS);
             vary!(rows, is_pending_marker, FINDINGS);
@@ -177,6 +178,7 @@ fn is_plainly_deleted(row: &Evidence) -> bool {
         }
     };
     has_all_answers
+        && !row.postdates_layout
         && (row.state, row.is_young) == (RowState::Live, false)
         && (row.holders_row, row.verdict) == (HolderRow::Missing, Verdict::Deleted)
 }

@@ -116,9 +116,7 @@ impl SyncRun<'_> {
         &self,
         partitions: impl Iterator<Item = (Position, Position)>,
     ) -> Result<bool, PeerError> {
-        let may_have_written_alone = origin::may_have_written_alone(self.cx).await?;
-        let mut judge = Judge::load(self.cx).await?;
-        judge.may_have_written_alone = may_have_written_alone;
+        let judge = Judge::load_for_recovery(self.cx).await?;
         let mut all = true;
         let mut by_peer: BTreeMap<NodeId, Vec<PositionRange>> = BTreeMap::new();
         for (first, last) in partitions {
@@ -142,7 +140,7 @@ impl SyncRun<'_> {
                 Ok(()) => {}
             }
         }
-        if all && may_have_written_alone {
+        if all && judge.may_have_written_alone {
             // The remaining rows stay in doubt for a hand-over, or for another recovery. An earlier
             // mark would hold back the young rows too, which the others can simply fetch.
             commit_local(self.cx, vec![origin::mark_foreign_op(self.cx)]).await?;
@@ -316,6 +314,11 @@ impl SyncRun<'_> {
                 is_young: judge::is_young(self.cx, row.written),
                 holders_row: HolderRow::compare_all(table, &row.value, answers.values(), at),
                 verdict: judge.judge_missing_row(self.cx.view(), position, row.written, &answers),
+                postdates_layout: judge.postdates_layout(
+                    self.cx.view(),
+                    row.written,
+                    answers.values(),
+                ),
                 ..shared
             };
             if may_be_fetched {
