@@ -143,6 +143,12 @@ impl View {
         now.wall < time && !time.is_ahead_of(self.latest_time(now).0.after(wait_max))
     }
 
+    /// How many milliseconds the slowest clock of this node and its connected peers is behind.
+    pub fn find_clock_lag(&self, agreed: AgreedTime, now: Now) -> u64 {
+        let others = self.peers.keys().filter_map(|node| self.read_clock(*node, now));
+        agreed.0.0.saturating_sub(others.fold(now.wall, Timestamp::min).0)
+    }
+
     pub fn latest_time(&self, now: Now) -> LatestTime {
         let others = self.peers.keys().filter_map(|node| self.read_clock(*node, now));
         LatestTime(others.fold(now.wall, Timestamp::max))

@@ -51,6 +51,25 @@ struct Receipt {
     /// The observation before that, or 0. Both nodes had every earlier write of their partitions.
     #[serde(rename = "u")]
     until: Timestamp,
+    /// The greatest lag of any node's clock, in milliseconds, at or after the last observation.
+    #[serde(rename = "l", default)]
+    clock_lag: u64,
+}
+
+/// The writes that this node and the survivors of the last skipped write quorum both had.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Received {
+    /// All writes before this time. It is 0 if any write may be missing.
+    pub until: Timestamp,
+    /// A later write may have a stamp that is this much too early, because of a slow clock.
+    clock_lag: Duration,
+}
+
+impl Received {
+    pub fn includes(self, row: &ObjectRow) -> bool {
+        // A row has a date if its writer saw that the majority's clocks were far ahead.
+        row.stamp().wall().after(self.clock_lag).max(row.date.unwrap_or_default()) < self.until
+    }
 }
 
 impl ReceivedRow {
@@ -62,7 +81,7 @@ impl ReceivedRow {
         })
     }
 
-    fn observe(&mut self, status: &Status, layout: &Layout, now: Timestamp) {
+    fn observe(&mut self, status: &Status, layout: &Layout, now: Timestamp, clock_lag: u64) {
         let version = layout.version;
         self.peers.retain(|peer, receipt| {
             // A receipt from another layout is dropped, because the peer may since have handed its
@@ -70,6 +89,9 @@ impl ReceivedRow {
             let has_moved = receipt.version != version && layout.storage.contains(peer);
             !has_moved && receipt.seen <= now && status.lineage.layout(receipt.version).is_some()
         });
+        for receipt in self.peers.values_mut() {
+            receipt.clock_lag = receipt.clock_lag.max(clock_lag);
+        }
         if status.find_node(status.node).is_none_or(|own| own.network.is_comparing) {
             return;
         }
@@ -78,7 +100,7 @@ impl ReceivedRow {
             let is_complete = peer.has_all_blocks(version) && !peer.network.is_comparing;
             if is_storage_peer && is_complete && self.is_due(peer.id, version, now) {
                 let until = self.peers.get(&peer.id).map_or(Timestamp(0), |last| last.seen);
-                self.peers.insert(peer.id, Receipt { version, seen: now, until });
+                self.peers.insert(peer.id, Receipt { version, seen: now, until, clock_lag });
             }
         }
     }
@@ -86,11 +108,11 @@ impl ReceivedRow {
     /// The time before which, in every partition, some survivor had exchanged all writes with this
     /// node. It is one time for all partitions, because the blocks of an object are spread over
     /// them.
-    fn find_received_time(&self, lineage: &Lineage) -> Option<Timestamp> {
+    fn find_received_time(&self, lineage: &Lineage) -> Option<Received> {
         let survivors = &lineage.layout(lineage.forced_version())?.storage;
         let receipts = survivors.iter().filter_map(|node| {
             let receipt = self.peers.get(node)?;
-            Some((node, receipt.until, lineage.layout(receipt.version)?))
+            Some((node, receipt, lineage.layout(receipt.version)?))
         });
         let receipts: Vec<_> = receipts.collect();
         let bits = receipts.iter().map(|(_, _, layout)| layout.parameters.bits).max()?;
@@ -98,9 +120,11 @@ impl ReceivedRow {
             let holders = receipts.iter().filter(|(node, _, layout)| {
                 layout.replicas(partition >> (bits - layout.parameters.bits)).contains(*node)
             });
-            holders.map(|(_, until, _)| *until).max()
+            holders.map(|(_, receipt, _)| receipt.until).max()
         };
-        (0..1 << bits).map(find_time).min()?
+        let until = (0..1 << bits).map(find_time).min()??;
+        let clock_lag = receipts.iter().map(|(_, receipt, _)| receipt.clock_lag).max()?;
+        Some(Received { until, clock_lag: Duration::from_millis(clock_lag) })
     }
 }
 
@@ -114,7 +138,9 @@ pub(crate) async fn record_receipts(cx: &Cx) -> Result<(), PeerError> {
     if peers.is_empty() || !view.has_role() || view.recovering || view.ring.oldest() != version {
         return Ok(());
     }
-    let Some(now) = view.agreed_time(cx.now()).map(|time| time.date()) else { return Ok(()) };
+    let Some(agreed) = view.agreed_time(cx.now()) else { return Ok(()) };
+    let now = agreed.date();
+    let clock_lag = view.find_clock_lag(agreed, cx.now());
     let stored = RECEIVED_ROW.read_sound(cx).await?.unwrap_or_default();
     if !peers.iter().any(|peer| stored.is_due(*peer, version, now))
         || view.ring.forced_version() > read_clean_version(cx).await?
@@ -124,16 +150,14 @@ pub(crate) async fn record_receipts(cx: &Cx) -> Result<(), PeerError> {
     let status = cx.ask(control::ReadStatus).await;
     let mut row = stored.clone();
     if let Some(layout) = status.lineage.current().filter(|layout| layout.version == version) {
-        row.observe(&status, layout, now);
+        row.observe(&status, layout, now, clock_lag);
     }
     if row == stored { Ok(()) } else { RECEIVED_ROW.save(cx, &row).await }
 }
 
-/// The time before which this node and the survivors of the last skipped write quorum had each
-/// other's writes. It is 0 if any write may be missing.
-pub(crate) async fn read_received_time(cx: &Cx, lineage: &Lineage) -> Result<Timestamp, PeerError> {
+pub(crate) async fn read_received_time(cx: &Cx, lineage: &Lineage) -> Result<Received, PeerError> {
     let row = RECEIVED_ROW.read_sound(cx).await?.unwrap_or_default();
-    Ok(row.find_received_time(lineage).unwrap_or(Timestamp(0)))
+    Ok(row.find_received_time(lineage).unwrap_or_default())
 }
 
 /// The ID of the tombstone of a version whose data is lost. Its random part is the complement of

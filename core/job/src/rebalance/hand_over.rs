@@ -34,7 +34,10 @@ use mews_store::{
 };
 
 use crate::{
-    facts::offload_progress::{HandOverProgress, ResumePoint},
+    facts::{
+        offload_progress::{HandOverProgress, ResumePoint},
+        received::Received,
+    },
     gc::own_drops::forget_drops,
     pacing::{TimeSlice, rest_after_page},
     returning::{evidence::Purpose, judge::Judge, old_drops::remove_dropped_lists},
@@ -59,8 +62,8 @@ pub(super) struct HandOver<'a> {
     /// was deleted, and needs no second question.
     pub judged_since: Option<Timestamp>,
     /// Set while a node that returns after a skipped write quorum looks for
-    /// [hidden writes](super::hidden_writes). The holders had all writes before this time.
-    pub received: Option<Timestamp>,
+    /// [hidden writes](super::hidden_writes).
+    pub received: Option<Received>,
 }
 
 type PartitionBounds = (Position, Position);
@@ -73,7 +76,8 @@ impl HandOver<'_> {
             // A time in the future would vouch for holders that lose rows until then.
             progress.began = self.cx.view().agreed_time(self.cx.now()).map(AgreedTime::date);
             if let Some(received) = self.received {
-                Box::pin(super::returned_buckets::settle_buckets(self.cx, received)).await?;
+                // No lag of clocks applies, because an earlier time would revive deleted objects.
+                Box::pin(super::returned_buckets::settle_buckets(self.cx, received.until)).await?;
             }
         }
         let tables = [&FULL_COPY_TABLES[..], &SHARDED_TABLES[..]].concat();

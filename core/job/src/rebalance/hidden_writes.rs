@@ -4,7 +4,6 @@
 //! skipped write quorum, that row may be a restored backup or the deletion of a lost object, and
 //! the bucket may be gone. The operator must learn of each such write that the holders never had.
 
-use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, node::control, task::Cx};
 use mews_store::{
     Rows, Stored, Table,
@@ -15,7 +14,7 @@ use super::hand_over::HandOver;
 use crate::{
     facts::{
         offload_progress::{HandOverProgress, OffloadRow},
-        received::{is_deleted_as_lost, read_received_time},
+        received::{Received, is_deleted_as_lost, read_received_time},
     },
     returning::{
         decision::{Answer, decide_before_sending},
@@ -31,7 +30,7 @@ pub(super) async fn find_received_time(
     cx: &Cx,
     judge: Judge,
     progress: &OffloadRow,
-) -> Result<Option<Timestamp>, PeerError> {
+) -> Result<Option<Received>, PeerError> {
     let view = cx.view();
     let forced = view.ring.forced_version();
     if !judge.has_skipped_quorum || progress.examined_for >= forced {
@@ -74,7 +73,7 @@ impl HandOver<'_> {
         let mut renamed = Vec::new();
         for (((row_key, row), value), finding) in objects.iter().zip(values).zip(findings) {
             let was_replaced_knowingly = finding.successor.is_some_and(|successor| {
-                row.stamp().wall() < received && !is_deleted_as_lost(row, &successor)
+                received.includes(row) && !is_deleted_as_lost(row, &successor)
             });
             let mut evidence = Evidence::new(Occasion::HandOver(self.purpose), table);
             evidence.hiding_cause = match finding.fate {

@@ -151,7 +151,7 @@ impl Disaster {
     fn read_received_time(&mut self) -> Timestamp {
         let lineage = self.lineage.clone();
         let read = |cx| async move { received::read_received_time(&cx, &lineage).await };
-        self.cluster.run_flow(0, read).unwrap()
+        self.cluster.run_flow(0, read).unwrap().until
     }
 
     fn edit_survivor_status(&mut self, edit: fn(&mut NodeStatus)) {
