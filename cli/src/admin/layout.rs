@@ -71,7 +71,7 @@ pub struct LayoutAssign {
     /// make the node a gateway, which serves requests but stores no objects
     #[argh(switch, short = 'g')]
     pub gateway: bool,
-    /// allow a node that is unknown to the cluster
+    /// allow an unknown node, or a lost one with unseen writes
     #[argh(switch)]
     pub force: bool,
     /// label for the node; can be repeated

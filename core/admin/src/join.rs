@@ -47,6 +47,12 @@ pub(super) async fn assign_role(
     if status.lineage.role(id).is_some() {
         return Ok(vec!["It keeps its zone and capacity; see `mews node set`.".to_owned()]);
     }
+    // A refusal would end the joining process, and with it the hand-over.
+    if status.may_have_unseen_writes(id) {
+        let text = "It was declared lost, and first hands over the writes that only it has. Keep it \
+                    running, and run `mews fix`, which then offers to use it again.";
+        return Ok(vec![text.to_owned()]);
+    }
     if status.lineage.is_level_outdated() {
         let message = format!("the upgrade of the cluster is unfinished; {FULL_STOP_ADVICE}");
         return Err(AdminError::invalid(message));

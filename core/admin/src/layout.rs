@@ -250,15 +250,9 @@ pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
     lines
 }
 
-/// Warns against giving a role to a lost node that has yet to hand over its writes. With a role, it
-/// would merge the other nodes' deletions, and so drop objects that only it has.
+/// Such a role is staged only with `--force`, but somebody else may apply it.
 fn warn_of_early_role(status: &Status, node: &NodePlan) -> Option<String> {
-    node.after.as_ref()?.capacity?;
-    let returned = status.find_node(node.node)?;
-    let has_open_writes = returned.unconfirmed_rows > 0 || !status.has_handed_over(returned);
-    if !status.lineage.is_left_out(node.node) || !has_open_writes {
-        return None;
-    }
+    node.after.as_ref().filter(|_| status.may_have_unseen_writes(node.node))?;
     Some(format!(
         "{} was declared lost, and may have the only copies of some objects. A role can destroy \
          them. First wait for its hand-over, and answer the questions of `mews fix`.",

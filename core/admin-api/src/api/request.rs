@@ -34,7 +34,8 @@ pub struct UpdateLayoutRequest {
     pub roles: Vec<RoleChange>,
     /// If omitted, they stay unchanged.
     pub parameters: Option<ParametersChange>,
-    /// Accept roles of nodes that this node does not know. False by default. Not in Garage.
+    /// Accept roles of nodes that this node does not know, and of nodes that were declared lost and
+    /// have not handed over their writes. False by default. Not in Garage.
     pub force: bool,
 }
 

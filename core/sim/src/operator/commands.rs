@@ -88,7 +88,10 @@ impl Operator<'_> {
     ) -> bool {
         self.expect_roles(host, change);
         let version = json!({ "version": status.layout_version + 1 });
-        let is_applied = self.command(host, Call::UpdateClusterLayout, change)
+        // The operator is hasty, and also gives roles to lost nodes before their hand-over.
+        let mut change = change.clone();
+        change["force"] = true.into();
+        let is_applied = self.command(host, Call::UpdateClusterLayout, &change)
             && self.command(host, Call::ApplyClusterLayout, &version);
         if is_applied {
             self.stress.cluster.world.stats.layouts += 1;

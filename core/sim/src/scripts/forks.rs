@@ -272,7 +272,7 @@ fn serve_and_end_fork(stress: &mut Stress) -> Result<(), String> {
     };
     let parameters = Some(ParametersChange { replication: Some(3), ..ParametersChange::default() });
     let roles = (0..3).map(role).collect();
-    stress.cluster.control(chosen, control::Stage { roles, parameters, force: false })?;
+    stress.cluster.control(chosen, control::Stage { roles, parameters, force: true })?;
     stress.apply_roles(chosen, Vec::new(), false)?;
     stress.wait_for_one_layout()?;
     stress.reload_members()?;

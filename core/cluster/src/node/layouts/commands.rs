@@ -53,6 +53,11 @@ pub enum CommandError {
     /// That node would get a role before it has handed over its writes.
     #[error("node {0} is on the other side of a fork; end that first, as `mews status` says")]
     OtherSide(NodeId),
+    #[error(
+        "node {0} was declared lost, and a role could destroy the writes that only it has; keep it \
+         running until `mews fix` offers to use it again, or use `mews layout assign --force`"
+    )]
+    NotHandedOver(NodeId),
     /// No version in force names that node, so nothing waits for it.
     #[error("node {0} has no role in an active layout")]
     NoMember(NodeId),
@@ -84,7 +89,7 @@ pub struct Stage {
     pub roles: Vec<(NodeId, Option<Role>)>,
     /// Changes of the staged parameters, or else of those in force, or else of the configured ones.
     pub parameters: Option<ParametersChange>,
-    /// Accept nodes that no node has ever met.
+    /// Accept nodes that no node has ever met, and lost ones before their hand-over.
     pub force: bool,
 }
 
@@ -98,6 +103,7 @@ impl Command for Stage {
             check_may_get_role(cluster, *id)?;
             if !force {
                 check_known(cluster, *id)?;
+                check_handed_over(node, now, *id)?;
             }
         }
         let first = first_parameters(cluster);
@@ -136,6 +142,7 @@ impl Command for Replace {
         let Self { old, new } = self;
         check_known(&node.cluster, new)?;
         check_may_get_role(&node.cluster, new)?;
+        check_handed_over(node, now, new)?;
         Ok(node.change_layout(now, |lineage| lineage.stage_replacement(old, new, now.wall))?)
     }
 }
@@ -260,6 +267,12 @@ fn check_known(cluster: &ClusterState, node: NodeId) -> Result<(), CommandError>
         || cluster.membership.peers.contains_key(&node)
         || cluster.lineage().members().contains(&node);
     if known { Ok(()) } else { Err(CommandError::Unknown(node)) }
+}
+
+fn check_handed_over(node: &Node, now: Now, id: NodeId) -> Result<(), CommandError> {
+    // The lineage comes first, because the status of a hundred nodes is costly.
+    let is_early = node.lineage().is_left_out(id) && node.status(now).may_have_unseen_writes(id);
+    if is_early { Err(CommandError::NotHandedOver(id)) } else { Ok(()) }
 }
 
 /// Checks that a node may get a role. One that has a role already may keep it until its upgrade.

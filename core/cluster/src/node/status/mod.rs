@@ -308,6 +308,14 @@ impl Status {
             && self.nodes.iter().any(|other| other.id != node.id && is_holding(other))
     }
 
+    /// Whether a node that was declared lost may have writes that the operator has not seen yet.
+    /// With a role, it would merge the later rows of the others, and so drop these writes.
+    pub fn may_have_unseen_writes(&self, id: NodeId) -> bool {
+        let is_finished =
+            |node: &NodeStatus| node.unconfirmed_rows == 0 && self.has_handed_over(node);
+        self.lineage.is_left_out(id) && !self.find_node(id).is_some_and(is_finished)
+    }
+
     /// Whether a node has passed all its rows on since it last stored data.
     pub fn has_handed_over(&self, node: &NodeStatus) -> bool {
         let layouts = self.lineage.active().chain(self.lineage.retired());
