@@ -28,7 +28,7 @@ pub(crate) enum Answer {
     /// The holders must be asked further, or again.
     Wait,
     /// The row may be the last copy. It is [held back](super::held_rows) with its data until the
-    /// operator decides.
+    /// operator decides. A damaged row is [withheld](crate::facts::damage) instead.
     Hold,
     /// The row was deleted or never acknowledged, and is removed at once.
     Forget,
@@ -58,7 +58,7 @@ pub(crate) fn decide_before_sending(row: &Evidence) -> Option<Answer> {
         _ if !may_be_deleted(row) => true,
         (HolderRow::Missing, _) => false,
         // In these tables, the earlier row is of another write, which may be the acknowledged one.
-        // A recovery does not check the data of its row, so that row must not replace the other.
+        // A recovery does not check the data of its row, so it asks the judge first.
         (HolderRow::Earlier, Recovery(_)) => {
             !matches!(row.table, Table::Object | Table::Part | Table::Manifest)
         }
@@ -159,17 +159,21 @@ fn decide_deleted(row: &Evidence) -> Answer {
         (HandOver(_), Table::Object | Table::Upload) => Answer::Forget,
         // A held object may need the row, and the offload waits for the operator's answer.
         (HandOver(_), _) => Answer::Leave(LeftTo::Offload),
+        // Another image may hold the object back, and the offload would release its block.
+        (Recovery(Role::FormerHolder), Table::BlockRef) if row.postdates_layout => Answer::Hold,
         // The pass asks these questions only now, because each costs a read for one row.
         (Recovery(_), Table::Object) if row.is_pending_marker != Finding::No => Answer::Wait,
         (Recovery(_), Table::BlockRef) if row.is_listed == Finding::NotAsked => Answer::Wait,
         // A surplus reference only wastes space, but a missing one loses a block.
         (Recovery(role), Table::BlockRef) if row.is_listed != Finding::No => keep_in_table(role),
         // Old images may have acknowledged the row among themselves. The rows of its data stay in
-        // their tables, where an export finds them. A reference is held, to outlast the offload.
+        // their tables, where an export finds them.
         (
             Recovery(Role::FormerHolder),
             Table::Intent | Table::BlockList | Table::Manifest | Table::Part,
         ) if row.postdates_layout => Answer::Leave(LeftTo::Owner),
+        // A held reference also stays in its table, so the holders fetch it. That revives no
+        // object, and costs at most its block until a repair.
         (Recovery(_), _) if row.postdates_layout => Answer::Hold,
         // The proof covers only this database's own rows, and forgetting a fetched object would
         // drop its data on the other holder too.
@@ -191,8 +195,10 @@ fn decide_doubtful(row: &Evidence) -> Answer {
         (HandOver(_), Table::Part) if !is_key_missing => Answer::Hold,
         // If the holders have the owner, the hand-over sends the row as named data.
         (HandOver(_), _) => Answer::Leave(LeftTo::Owner),
-        // An earlier row shows that the key was not deleted, so only a missing key is in question.
-        (Recovery(role), Table::Object | Table::Upload) if is_key_missing => {
+        // The holders' earlier row shows that the key was not deleted, and this one may be the
+        // last acknowledged write.
+        (Recovery(role), _) if !is_key_missing => keep_in_table(role),
+        (Recovery(role), Table::Object | Table::Upload) => {
             let has_enough_reports = match role {
                 // This replica may be one of those that have acknowledged the row, or the only one.
                 Role::Replica => !row.is_dangerous && row.reports == Reports::ReadQuorum,

@@ -119,7 +119,7 @@ pub(crate) enum VoidCause {
     Dropped,
 }
 
-/// A pass fills each field at most once, in this order within its occasion.
+/// A pass fills each field at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Evidence {
     pub occasion: Occasion,

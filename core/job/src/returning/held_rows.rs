@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use mews_base::level::Feature;
-use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx};
+use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx, view::AgreedTime};
 use mews_domain::{
     bucket::name::build_export_name,
     meta::{self, MetaRow, MetaRows},
@@ -261,7 +261,14 @@ pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerErro
             }
             Some(Fate::Present) => {}
             Some(Fate::Returns | Fate::ReturnsRenamed) | None => {
-                ops.push(plan_publication(cx, held_key, value)?);
+                match plan_publication(cx, held_key, value) {
+                    Ok(op) => ops.push(op),
+                    Err(error) => {
+                        log::error!("cannot restore a held row, so it stays held: {error}");
+                        kept += 1;
+                        continue;
+                    }
+                }
             }
         }
         ops.push(remove_op(Table::Meta, held_key.clone()));
@@ -315,7 +322,8 @@ fn plan_publication(cx: &Cx, held_key: &[u8], held_value: &Stored) -> Result<Op,
     let (value, inline) = meta::HELD_ROWS.decode(held_value)?;
     let mut value = ByteBuf::into_vec(value);
     if table == Table::Object && cx.view().supports(Feature::PublicationTime) {
-        let published_at = Some(cx.view().median_time(cx.now()).date());
+        // A time in the future would also overrule later deletions.
+        let published_at = cx.view().agreed_time(cx.now()).map(AgreedTime::date);
         value = table::encode(&ObjectRow { published_at, ..table::decode(table, &value)? });
     }
     let inline = digest::to_inline_bytes(inline);
@@ -350,7 +358,8 @@ async fn plan_discard(
         return Ok(None);
     }
     // If another node has published its object meanwhile, the next hand-over sends it.
-    let (reference, _) = meta::HELD_ROWS.decode(held_value)?;
+    // A damaged row names no list, so its reference is left to that hand-over.
+    let Ok((reference, _)) = meta::HELD_ROWS.decode(held_value) else { return Ok(None) };
     let is_needed = is_listed(cx, row_key, &reference).await?;
     Ok((!is_needed).then_some(Op::Forget { table, key: row_key.to_vec() }))
 }

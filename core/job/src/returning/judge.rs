@@ -170,7 +170,7 @@ fn find_collection_time(view: &View, written: Timestamp) -> Timestamp {
 }
 
 /// Whether the operator has published a holder's row after the holders had collected a deletion of
-/// this time. A client's later deletion never counts, unless its clock is almost a day behind.
+/// this time. A later deletion never counts, unless its node's clock is almost a day behind.
 pub(crate) fn overrules_deletion(view: &View, theirs: &Stored, deleted: Timestamp) -> bool {
     table::decode::<ObjectRow>(Table::Object, theirs).is_ok_and(|row| {
         row.content != Content::Deleted

@@ -121,6 +121,19 @@ fn hand_over_leaves_a_live_object_to_the_offload_only_if_a_write_quorum_has_it()
     }
 }
 
+/// The offload would release the block, although another image may hold its object back.
+#[test]
+fn former_holder_holds_each_reference_that_old_images_may_have_acknowledged() {
+    for row in list_evidence(Recovery(Role::FormerHolder), Table::BlockRef) {
+        if (row.postdates_layout && row.is_listed == Finding::NotAsked)
+            && (row.state, row.is_young) == (RowState::Live, false)
+            && (row.holders_row, row.verdict) == (HolderRow::Missing, Verdict::Deleted)
+        {
+            assert_eq!(decide_after_sending(&row), Answer::Hold, "{row:?}");
+        }
+    }
+}
+
 /// The evidence that a pass may get instead if one more holder is silent.
 fn silence_holder(row: Evidence) -> Vec<Evidence> {
     let is_held_elsewhere = match row.is_held_elsewhere {

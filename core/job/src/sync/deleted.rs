@@ -441,7 +441,7 @@ fn classify_row(table: Table, row_key: &[u8], value: &[u8]) -> Option<(Timestamp
         return Some((written, RowState::Live));
     }
     let row: ObjectRow = table::decode(table, value).ok().filter(|_| table == Table::Object)?;
-    // A delete marker destroys nothing, and its two rows must share one fate.
+    // The two rows of a delete marker must share one fate, but would be judged separately.
     let is_marker = row.to_version_row(row_key, false).is_some();
     (!is_marker).then_some((written, RowState::Tombstone))
 }

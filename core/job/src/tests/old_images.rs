@@ -16,33 +16,46 @@ fn send(cluster: &mut Cluster, request: Req) -> Option<String> {
     reply.header("x-amz-version-id").map(str::to_owned)
 }
 
-/// A client deletes an object, and days later the operator publishes it from an old database of
-/// node 2. Returns the path that has deleted it, and the database of node 1 just after that.
-fn publish_deleted_object(is_versioned: bool) -> (Cluster, String, MapStore) {
+struct Published {
+    cluster: Cluster,
+    /// The path that has deleted the object.
+    path: String,
+    /// The databases of nodes 0 and 1, just after that deletion.
+    snapshots: [MapStore; 2],
+}
+
+/// A client deletes an object, and days later the operator publishes it from an old image of node
+/// 2, whose clock is `lead` ahead.
+fn publish_deleted_object(is_versioned: bool, size: usize, lead: Duration) -> Published {
     let mut cluster = Cluster::replicated(3);
     if is_versioned {
         send(&mut cluster, Req::put("/bucket?versioning", VERSIONING));
     }
-    let path = match send(&mut cluster, Req::put("/bucket/key", "contents")) {
+    let path = match send(&mut cluster, Req::put("/bucket/key", vec![7; size])) {
         Some(version) => format!("/bucket/key?versionId={version}"),
         None => "/bucket/key".to_owned(),
     };
     cluster.sync_all();
-    let before_deletion = cluster.hosts[2].store.clone();
+    let image = cluster.fork().hosts.swap_remove(2);
     send(&mut cluster, Req::new("DELETE", &path));
     cluster.sync_all();
-    let snapshot = cluster.hosts[1].store.clone();
+    let snapshots = [0, 1].map(|at| cluster.hosts[at].store.clone());
     cluster.run_jobs_for_days();
     cluster.assert_rows(Table::Object, 0);
 
-    cluster.hosts[2].store = before_deletion;
+    cluster.hosts[2] = image;
+    cluster.elapse(Duration::ZERO);
     let mark = cluster.run_flow(2, |cx| async move { origin::mark_foreign_op(&cx) });
     cluster.hosts[2].apply_ops(vec![mark]);
     recover(&mut cluster, 2);
+    cluster.skew[2] = u64::try_from(lead.as_millis()).unwrap();
+    cluster.gossip_clocks();
     cluster.publish_held(2);
+    cluster.skew[2] = 0;
+    cluster.gossip_clocks();
     cluster.run_jobs_for_days();
-    assert_eq!(cluster.send(0, Req::get("/bucket/key")).text(), "contents");
-    (cluster, path, snapshot)
+    assert_status(&mut cluster, ["/bucket/key", &path], 200);
+    Published { cluster, path, snapshots }
 }
 
 fn assert_status(cluster: &mut Cluster, paths: [&str; 2], status: u16) {
@@ -53,29 +66,49 @@ fn assert_status(cluster: &mut Cluster, paths: [&str; 2], status: u16) {
 
 #[test]
 fn old_snapshot_does_not_delete_a_published_object_again() {
-    for is_versioned in [false, true] {
-        let (mut cluster, path, snapshot) = publish_deleted_object(is_versioned);
+    for (is_versioned, size) in [(false, 10), (true, 10), (false, 9000)] {
+        let Published { mut cluster, path, snapshots: [_, snapshot] } =
+            publish_deleted_object(is_versioned, size, Duration::ZERO);
+        let lists = cluster.hosts[2].count(Table::BlockList);
         cluster.hosts[1].store = snapshot;
         recover(&mut cluster, 1);
         cluster.run_jobs_for_days();
         assert_status(&mut cluster, ["/bucket/key", &path], 200);
+        cluster.assert_rows(Table::BlockList, lists);
         assert_eq!(cluster.count_held(1), 0);
     }
 }
 
 #[test]
-fn deletion_after_a_publication_stays_in_force_if_only_a_restored_node_has_it() {
-    let (mut cluster, path, _) = publish_deleted_object(false);
-    let published = [0, 2].map(|at| (at, cluster.hosts[at].store.clone()));
-    send(&mut cluster, Req::new("DELETE", &path));
-    cluster.sync_all();
-    for (at, store) in published {
-        cluster.hosts[at].store = store;
+fn two_old_snapshots_do_not_delete_a_published_object_again() {
+    let Published { mut cluster, path, snapshots } =
+        publish_deleted_object(false, 10, Duration::ZERO);
+    for (at, snapshot) in snapshots.into_iter().enumerate() {
+        cluster.hosts[at].store = snapshot;
     }
-    cluster.elapse(PAST_ALL_DELAYS);
-    recover(&mut cluster, 1);
+    cluster.set_recovering(&[0, 1]);
+    for at in [0, 1] {
+        recover(&mut cluster, at);
+    }
     cluster.run_jobs_for_days();
-    assert_status(&mut cluster, ["/bucket/key", &path], 404);
+    assert_status(&mut cluster, ["/bucket/key", &path], 200);
+}
+
+#[test]
+fn deletion_after_a_publication_stays_in_force_if_only_a_restored_node_has_it() {
+    for lead in [Duration::ZERO, Duration::from_hours(30 * 24)] {
+        let Published { mut cluster, path, .. } = publish_deleted_object(false, 10, lead);
+        let published = [0, 2].map(|at| (at, cluster.hosts[at].store.clone()));
+        send(&mut cluster, Req::new("DELETE", &path));
+        cluster.sync_all();
+        for (at, store) in published {
+            cluster.hosts[at].store = store;
+        }
+        cluster.elapse(PAST_ALL_DELAYS);
+        recover(&mut cluster, 1);
+        cluster.run_jobs_for_days();
+        assert_status(&mut cluster, ["/bucket/key", &path], 404);
+    }
 }
 
 /// Nodes 0 and 1 are restored from before their removal, and reach only each other for a day.

@@ -43,6 +43,21 @@ fn publishing_held_rows_hands_them_over_with_their_blocks() {
 }
 
 #[test]
+fn a_damaged_held_row_blocks_neither_a_publication_nor_a_discard() {
+    let (mut cluster, block) = return_with_an_object_in_doubt();
+    let data = version_now(&Cluster::with_old_layout(), 1);
+    let held_key = key::held_row(Table::BlockRef, &key::block_ref(block, data));
+    mews_store::Writer::put(&mut cluster.hosts[0].store, Table::Meta, &held_key, b"").unwrap();
+    let requested =
+        cluster.run_flow(0, |cx| async move { held_rows::request_publication(&cx).await });
+    assert_eq!(requested, Ok(true));
+    cluster.run_jobs_for_hours(3);
+    assert_eq!((cluster.row_counts(Table::Object), cluster.count_held(0)), ([1, 0, 1, 1, 1], 1));
+    let discarded = cluster.run_flow(0, |cx| async move { held_rows::discard_rows(&cx).await });
+    assert_eq!(discarded, Ok(1));
+}
+
+#[test]
 fn a_held_object_whose_data_was_dropped_is_reported_as_unrestorable() {
     let data = version_now(&Cluster::with_old_layout(), 1);
     let (mut cluster, block) = return_with_an_object_in_doubt();

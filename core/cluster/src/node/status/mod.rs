@@ -313,7 +313,8 @@ impl Status {
     pub fn may_have_unseen_writes(&self, id: NodeId) -> bool {
         let is_finished =
             |node: &NodeStatus| node.unconfirmed_rows == 0 && self.has_handed_over(node);
-        self.lineage.is_left_out(id) && !self.find_node(id).is_some_and(is_finished)
+        let was_gateway = self.lineage.find_last_role(id).is_some_and(|it| it.1.capacity.is_none());
+        self.lineage.is_left_out(id) && !was_gateway && !self.find_node(id).is_some_and(is_finished)
     }
 
     /// Whether a node has passed all its rows on since it last stored data.
