@@ -200,7 +200,10 @@ fn change_of_an_acl_reports_a_conflict_and_leaves_the_later_one() {
     let mut cluster = Cluster::replicated(3);
     let mut change = cluster.begin(0, set_acl("public-read"));
     while let Some((id, _)) = change.pending_calls().into_iter().next() {
-        assert_eq!(cluster.send(1, set_acl("private")).status, 200);
+        // Before the change is stored, this call would renew the stamp and make it start again.
+        if cluster.send(0, Req::get("/bucket?acl")).text().contains("AllUsers") {
+            assert_eq!(cluster.send(1, set_acl("private")).status, 200);
+        }
         change.deliver(&mut cluster, id);
     }
     change.run(&mut cluster);
