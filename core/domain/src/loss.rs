@@ -16,6 +16,8 @@ pub const WITNESS_KEY: &[u8] = MetaKey::Witness.bytes();
 /// [compared](Self::compared) them since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Witness {
+    /// The end of the last recovery without a read quorum of complete peers, or the time of the
+    /// last skipped write quorum. A node that fetches rows adopts the latest time of its sources.
     #[serde(rename = "s")]
     pub since: Timestamp,
     /// The [forced](mews_cluster::view::Ring::forced_version) version that this takes into account.

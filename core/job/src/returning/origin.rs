@@ -68,7 +68,8 @@ pub(crate) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
     };
     if has_other_cluster && is_restored {
         // The snapshot of another node may have the objects whose writes are still open in this
-        // one.
+        // one. A snapshot from before storage format 4 names no cluster, and so lacks this
+        // protection.
         ops.push(record_loss(cx.own_time().date(), LOSS_CAUSE));
     }
     commit_local(cx, ops).await
