@@ -1,6 +1,9 @@
 //! What a long pause keeps, and what a tight disk takes during a pause.
 
-use mews_cluster::{node::gossip::HoldSummary, problem::code};
+use mews_cluster::{
+    node::{control, gossip::HoldSummary, status::NodeStatus},
+    problem::{Subject, code},
+};
 
 use super::{
     daily_holds::{pass_time, run_jobs},
@@ -62,6 +65,14 @@ fn measure_tight_disk(host: &mut Host, is_refusing: bool) -> Vec<u64> {
     run_jobs(host);
     run_jobs(host);
     list_block_numbers(host)
+}
+
+/// Keeps the disk tight until all later snapshots and blocks have had their turn, because a
+/// measurement may end only one hold.
+fn tighten_disk_until_settled(host: &mut Host) {
+    for _ in 0..20 {
+        measure_tight_disk(host, false);
+    }
 }
 
 #[test]
@@ -135,6 +146,50 @@ fn new_loss_spares_the_deletions_after_the_former_boundary() {
     assert_eq!(measure_tight_disk(&mut host, false), [1, 2, 10, 11, 99]);
     pass_days(&mut host, 2);
     assert_eq!(measure_tight_disk(&mut host, false), [1, 2, 10, 11, 99]);
+}
+
+#[test]
+fn wrong_drop_on_the_fifth_day_of_a_pause_survives_until_the_twentieth() {
+    for is_reported in [false, true] {
+        let mut host = host_after_loss();
+        pass_days(&mut host, 5);
+        drop_data(&mut host, test_id(10));
+        pass_time(&mut host, HOUR);
+        if is_reported {
+            let mut status = host.run_flow(|cx| async move { cx.ask(control::ReadStatus).await });
+            let problems = vec![code::UNREADABLE_OBJECTS.report(Subject::Node, "Seen.")];
+            let id = NodeId([77; 32]);
+            status.nodes.push(NodeStatus { id, up: true, problems, ..NodeStatus::default() });
+            host.status = Some(status);
+        }
+        pass_days(&mut host, 15);
+        assert_eq!(list_block_numbers(&host), [1, 2, 10, 99], "{is_reported}");
+        // Only the report moves the boundary past the drop, so that a tight disk spares it too.
+        tighten_disk_until_settled(&mut host);
+        assert_eq!(list_block_numbers(&host).contains(&10), is_reported);
+    }
+}
+
+#[test]
+fn tight_disk_frees_all_churn_of_a_long_pause_before_writes_are_refused() {
+    let mut host = host_after_loss();
+    let ample = host.faults.shortage;
+    pass_days(&mut host, 3);
+    for day in 1..=100_u64 {
+        let number = 100 + day;
+        write_block(&mut host, number);
+        pass_days(&mut host, 1);
+        drop_data(&mut host, test_id(number));
+        pass_time(&mut host, HOUR);
+        assert!(host.snapshots.len() <= 20, "day {day}: {:?}", host.snapshots);
+        if day.is_multiple_of(50) {
+            assert_eq!(host.blocks().len(), 4 + 50, "nothing has expired by day {day}");
+            tighten_disk_until_settled(&mut host);
+            assert_eq!(list_block_numbers(&host), [1, 2, 10, 99], "day {day}");
+            assert_eq!(host.blocks().len(), 4, "day {day}");
+            host.faults.shortage = ample;
+        }
+    }
 }
 
 #[test]
