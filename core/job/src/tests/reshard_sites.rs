@@ -82,6 +82,27 @@ fn kept_version_in_an_old_shard_returns_only_if_it_is_live_in_the_new_one() {
 }
 
 #[test]
+fn delete_marker_in_the_new_shard_hides_a_version_that_is_kept_in_the_old_one() {
+    for is_marker_purged in [false, true] {
+        let mut cluster = build_move_with_two_sites();
+        cluster.enable_versioning();
+        cluster.run_each(&ALL, &[Job::Keep]);
+        cluster.put_at_primary("key", blocks(1));
+        cluster.block_line();
+        let marker = cluster.expect_ok(0, Req::new("DELETE", "/bucket/key"));
+        cluster.put_at_primary("key", blocks(2));
+        finish_move(&mut cluster);
+        if is_marker_purged {
+            let id = marker.header("x-amz-version-id").unwrap();
+            cluster.delete_at_primary(&format!("key?versionId={id}"));
+        }
+        cluster.lose_primary();
+        let expected = is_marker_purged.then(|| blocks(1));
+        assert!(cluster.read_at_site("key") == expected, "{is_marker_purged}");
+    }
+}
+
+#[test]
 fn no_move_begins_while_a_site_may_lag() {
     let mut cluster = build_one_site();
     cluster.set_layouts(&[&two_sites_layout()], 1);
