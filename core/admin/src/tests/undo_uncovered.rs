@@ -109,3 +109,17 @@ fn a_gap_is_uncovered_only_within_the_undo_period() {
     let plan = store.make_plan();
     assert!(!plan.gaps.is_empty() && !plan.has_uncovered_gap, "{plan:?}");
 }
+
+#[test]
+fn an_undo_of_30_days_has_no_uncovered_gap_in_a_new_or_an_old_store() {
+    // The longer time exceeds the undo period, so the trash then begins at the horizon.
+    for hours in [1, 120] {
+        let mut store = Store::with_trash(1);
+        store.put("key", "contents");
+        store.delete("key");
+        store.pass_hours(hours);
+        store.since = to_iso8601(store.cluster.now.wall.before(HOUR * (30 * 24)));
+        let plan = store.make_plan();
+        assert!(plan.has_trash && !plan.has_uncovered_gap, "after {hours} h: {plan:?}");
+    }
+}
