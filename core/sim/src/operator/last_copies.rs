@@ -19,6 +19,7 @@
 use std::collections::BTreeSet;
 
 use mews_core::{
+    id::VersionId,
     store::{Batch, Op, Table},
     table::{decode, key, upload::IntentRow},
 };
@@ -49,6 +50,8 @@ pub(crate) struct LastCopies {
     pub(super) detached_hosts: BTreeSet<usize>,
     /// The victims of wrong drops, which `drop_check` judges.
     exempt_keys: BTreeSet<String>,
+    /// The held versions that each host has discarded.
+    discarded_versions: BTreeSet<(usize, VersionId)>,
 }
 
 fn may_remove_copy(op: &Op) -> bool {
@@ -258,7 +261,7 @@ impl Operator<'_> {
         is_chosen: impl Fn(&str) -> bool,
     ) -> Result<(), String> {
         let mut after = self.inspect_disks()?;
-        after.omit_discarded_versions(before);
+        after.omit_discarded_versions(before, &mut self.last_copies().discarded_versions);
         let lost = self.ledger.excuse_destroyed(before, &after, is_chosen);
         self.record(&format!("has no copy left of {lost:?}"));
         self.watch_debts()

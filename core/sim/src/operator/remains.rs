@@ -179,17 +179,28 @@ impl Remains {
         self.0.iter().flat_map(move |host| host.list_rows(name).iter().map(|it| (host.node, it)))
     }
 
-    /// Leaves out the current row of each version that its host held back in `before`, and has
-    /// since discarded. If the holders have a newer version, that row is not held back, and stays
-    /// on the disk although nothing can use it.
-    pub(super) fn omit_discarded_versions(&mut self, before: &Self) {
-        for (host, earlier) in self.0.iter_mut().zip(&before.0) {
+    /// Leaves out the current row of each version that its host has held back and discarded. If the
+    /// holders have a newer version, that row is not held back, and stays on the disk although
+    /// nothing can use it. `discarded` collects these versions by host, because the operator
+    /// discards the copies of one version at one host after the other.
+    pub(super) fn omit_discarded_versions(
+        &mut self,
+        before: &Self,
+        discarded: &mut BTreeSet<(usize, VersionId)>,
+    ) {
+        for (at, (host, earlier)) in self.0.iter_mut().zip(&before.0).enumerate() {
             for (name, rows) in &mut host.objects {
                 let versions = rows.iter().filter(|it| key::is_version(&it.row_key));
                 let remaining: Vec<VersionId> = versions.map(|it| it.row.version).collect();
                 rows.retain(|it| {
-                    remaining.contains(&it.row.version)
-                        || !earlier.holds_version(name, it.row.version)
+                    let version = it.row.version;
+                    if remaining.contains(&version) {
+                        return true;
+                    }
+                    if earlier.holds_version(name, version) {
+                        discarded.insert((at, version));
+                    }
+                    !discarded.contains(&(at, version))
                 });
             }
         }
