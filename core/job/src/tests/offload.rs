@@ -335,6 +335,27 @@ fn released_file_stays_while_it_is_the_last_copy() {
     assert_eq!(list_copies_after_reap(&mut cluster), [1]);
 }
 
+/// The one holder that answers may be lost while the node waits for the silent ones.
+#[test]
+fn released_file_stays_while_only_one_of_three_holders_confirms_its_own() {
+    let mut cluster = Cluster::without_rows(4, &build_layout(1, 4, |_| vec![1, 2, 3]));
+    let block = test_block(1);
+    for host in &mut cluster.hosts {
+        assert_eq!(host.files.store(std::slice::from_ref(&block)), [Ok(())]);
+        host.apply_ops(vec![ref_row(test_id(1), &block)]);
+    }
+    for at in 1..4 {
+        assert_eq!(cluster.run(at, Job::Fetch), JobOutcome::Done);
+    }
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    for (down, is_kept) in [(&[2, 3][..], true), (&[3], false)] {
+        cluster.set_down(down);
+        cluster.elapse(PAST_ALL_DELAYS);
+        cluster.run_to_end(0, Job::Queue);
+        assert_eq!(cluster.hosts[0].is_block_intact(block.hash()), is_kept, "{down:?}");
+    }
+}
+
 #[test]
 fn survivor_deletes_no_file_before_it_has_restored_its_references() {
     let (mut cluster, _) = with_former_holder(Some(BlockRefRow::Live { owner: None }));

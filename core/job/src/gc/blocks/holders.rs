@@ -30,8 +30,8 @@ struct ReleasedBlock {
     needed_by: Vec<NodeId>,
     /// Whether a holder has not answered, or may need the block and lacks a sound file.
     must_stay: bool,
-    /// Whether a holder needs the block and has a file.
-    has_other_file: bool,
+    /// The number of holders that need the block and have a file.
+    other_files: usize,
 }
 
 /// Removes the references of a page whose blocks are on all holders that need them. Returns how
@@ -111,7 +111,9 @@ pub(super) async fn select_last_copies(
     let unasked = || ReleasedBlock { must_stay, ..ReleasedBlock::default() };
     let mut blocks = released.into_iter().map(|hash| (hash, unasked())).collect();
     ask_holders(cx, &mut blocks).await;
-    blocks.retain(|_, block| !block.has_other_file);
+    // One file is too few while another holder is silent or lacks its own. Nodes may be failing
+    // then, and that answer can be outdated by the time that the silent ones have timed out.
+    blocks.retain(|_, block| block.other_files < 2);
     release_absent_blocks(cx, &mut blocks).await?;
     blocks.retain(|_, block| block.must_stay);
     Ok(blocks.into_keys().collect())
@@ -178,7 +180,7 @@ async fn ask_holder(
         let block = blocks.get_mut(hash).expect("made from the same blocks");
         block.needed_by.push(node);
         block.must_stay |= !has_file;
-        block.has_other_file |= has_file;
+        block.other_files += usize::from(has_file);
     }
     Ok(())
 }
