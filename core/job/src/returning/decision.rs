@@ -218,7 +218,7 @@ fn decide_undelivered(row: &Evidence) -> Answer {
         (None, _) => Answer::Wait,
         // The manifest has replaced the part.
         (Some(VoidCause::Completed), _) => Answer::Leave(LeftTo::Offload),
-        // A row of dropped data is as good as missing there.
+        // The holders reject a row of dropped data, so the judge decides as for a missing row.
         (Some(VoidCause::Dropped), Verdict::Deleted) => Answer::Leave(LeftTo::Offload),
         (Some(VoidCause::Dropped), Verdict::InDoubt) => Answer::Leave(LeftTo::Owner),
     }

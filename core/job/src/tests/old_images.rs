@@ -3,18 +3,13 @@
 
 use mews_core::testing::Req;
 
-use super::{old_drops::recover, returning_node::inline_object_op, *};
+use super::{
+    objects::{ENABLE_VERSIONING, send_expecting_success},
+    old_drops::recover,
+    returning_node::inline_object_op,
+    *,
+};
 use crate::returning::origin;
-
-const VERSIONING: &str =
-    "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-
-fn send(cluster: &mut Cluster, request: Req) -> Option<String> {
-    cluster.elapse(Duration::from_secs(1));
-    let reply = cluster.send(0, request);
-    assert!(reply.status < 300, "{}", reply.text());
-    reply.header("x-amz-version-id").map(str::to_owned)
-}
 
 struct Published {
     cluster: Cluster,
@@ -29,15 +24,15 @@ struct Published {
 fn publish_deleted_object(is_versioned: bool, size: usize, lead: Duration) -> Published {
     let mut cluster = Cluster::replicated(3);
     if is_versioned {
-        send(&mut cluster, Req::put("/bucket?versioning", VERSIONING));
+        send_expecting_success(&mut cluster, Req::put("/bucket?versioning", ENABLE_VERSIONING));
     }
-    let path = match send(&mut cluster, Req::put("/bucket/key", vec![7; size])) {
+    let path = match send_expecting_success(&mut cluster, Req::put("/bucket/key", vec![7; size])) {
         Some(version) => format!("/bucket/key?versionId={version}"),
         None => "/bucket/key".to_owned(),
     };
     cluster.sync_all();
     let image = cluster.fork().hosts.swap_remove(2);
-    send(&mut cluster, Req::new("DELETE", &path));
+    send_expecting_success(&mut cluster, Req::new("DELETE", &path));
     cluster.sync_all();
     let snapshots = [0, 1].map(|at| cluster.hosts[at].store.clone());
     cluster.run_jobs_for_days();
@@ -99,7 +94,7 @@ fn deletion_after_a_publication_stays_in_force_if_only_a_restored_node_has_it() 
     for lead in [Duration::ZERO, Duration::from_hours(30 * 24)] {
         let Published { mut cluster, path, .. } = publish_deleted_object(false, 10, lead);
         let published = [0, 2].map(|at| (at, cluster.hosts[at].store.clone()));
-        send(&mut cluster, Req::new("DELETE", &path));
+        send_expecting_success(&mut cluster, Req::new("DELETE", &path));
         cluster.sync_all();
         for (at, store) in published {
             cluster.hosts[at].store = store;
