@@ -109,15 +109,28 @@ pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
             require_confirmation(args.yes, &describe_purge(client, &body)?)?;
             let json = find::call_nodes(client, call::PurgeBlocks, "self", &body)?;
             let answers = json.parse()?;
-            let is_incomplete =
-                answers.success.values().any(|it| it.more || it.refs_without_owner != 0);
+            let failure = answers.success.values().find_map(|it| describe_rest(&body, it));
             let mut output = Output::per_node(json, show_purge_result)?;
-            if is_incomplete && output.failure.is_none() {
-                output.failure = Some("the purge is incomplete; repeat this command".to_owned());
-            }
+            output.failure = output.failure.or(failure);
             Ok(output)
         }
     }
+}
+
+/// Says why a purge is incomplete. `None` if no object contains one of its blocks any more.
+fn describe_rest(
+    api::PurgeRequest(hashes): &api::PurgeRequest,
+    purged: &api::LocalPurgeBlocksResponse,
+) -> Option<String> {
+    let advice = if purged.more || purged.refs_without_owner != 0 {
+        "repeat this command"
+    } else if purged.blocks_purged < hashes.len() {
+        "some objects are locked, or have changed meanwhile. `mews lost` lists them. Repeat this \
+         command once their locks have ended"
+    } else {
+        return None;
+    };
+    Some(format!("the purge is incomplete; {advice}"))
 }
 
 /// Prints the objects that a purge would delete, and returns its effect for the question.

@@ -393,12 +393,14 @@ fn error_page_of_a_proxy_is_attributed_to_the_proxy() {
 
 #[test]
 fn purge_fails_if_it_must_be_repeated() {
-    for (more, unknown, fails) in [(false, 0, false), (true, 0, true), (false, 1, true)] {
+    for (purged, more, unknown, fails) in
+        [(1, false, 0, false), (1, true, 0, true), (1, false, 1, true), (0, false, 0, true)]
+    {
         let answers = [
             json!({ "names": [], "more": more }),
             json!({
-                "blocksPurged": 1, "objectsDeleted": 2, "uploadsDeleted": 0, "versionsDeleted": 2,
-                "refsWithoutOwner": unknown, "more": more,
+                "blocksPurged": purged, "objectsDeleted": 2, "uploadsDeleted": 0,
+                "versionsDeleted": 2, "refsWithoutOwner": unknown, "more": more,
             }),
         ];
         let connections = answers.map(|answer| {

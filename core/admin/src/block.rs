@@ -159,7 +159,7 @@ pub(super) async fn purge_blocks(
         purge::purge_blocks(cx, &blocks).await?;
     inspect::give_up(cx, &unneeded).await?;
     Ok(api::LocalPurgeBlocksResponse {
-        blocks_purged: blocks.len(),
+        blocks_purged: unneeded.len(),
         objects_deleted: objects,
         uploads_deleted: uploads,
         // Each object has one version.

@@ -333,7 +333,7 @@ fn purge_keeps_locked_versions() {
     });
     let lost = *cluster.hosts[0].blocks().first().expect("a block");
     let purged = cluster.run_flow(0, move |cx| async move { purge_blocks(&cx, &[lost]).await });
-    assert!(purged.is_ok(), "{purged:?}");
+    assert_eq!(purged.unwrap().unneeded, [], "the locked version still contains the block");
     let reply = cluster.send(0, Req::get("/bucket?versions"));
     assert_eq!(reply.elements("VersionId"), [&ids[0]]);
 }

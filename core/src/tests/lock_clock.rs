@@ -63,6 +63,16 @@ fn purge_keeps_a_version_whose_retention_has_ended_only_by_a_jump() {
 }
 
 #[test]
+fn purge_gives_up_the_block_of_a_version_whose_retention_has_ended() {
+    let (mut cluster, _) = lock_for_a_month("COMPLIANCE");
+    cluster.elapse(31 * DAY);
+    cluster.run(0, Job::Watch);
+    let lost = *cluster.hosts[0].blocks().first().expect("a block");
+    let purged = cluster.run_flow(0, move |cx| async move { purge_blocks(&cx, &[lost]).await });
+    assert_eq!(purged.unwrap().unneeded, [lost]);
+}
+
+#[test]
 fn governance_is_bypassed_while_the_clock_is_in_doubt() {
     let (mut cluster, id) = lock_for_a_month("GOVERNANCE");
     move_clock_ahead(&mut cluster);

@@ -184,6 +184,7 @@ pub struct LocalRetryBlockResyncResponse {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct LocalPurgeBlocksResponse {
+    // The blocks that no object contains any more. A locked version keeps its block.
     pub blocks_purged: usize,
     pub objects_deleted: u64,
     pub uploads_deleted: u64,

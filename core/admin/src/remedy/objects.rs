@@ -13,7 +13,7 @@ use mews_cluster::{
     problem::{code, format_id},
     task::Cx,
 };
-use mews_job::block::purge;
+use mews_job::block::purge::{self, Purge};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
@@ -262,14 +262,27 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
     lines
 }
 
-/// The undos for the objects of these lost blocks. The preview of a node has their names only as
-/// text.
-async fn describe_undos(cx: &Cx, blocks: &[Hash]) -> Result<Vec<String>, AdminError> {
-    let found = Box::pin(purge::preview_purge(cx, blocks)).await?;
+/// The undos for the objects that a purge would delete.
+async fn describe_undos(cx: &Cx, found: &Purge) -> Vec<String> {
     let mut offers = undo::find_offers(cx, &found.names, undo::RESCUE_TIME).await;
     let named = found.names.iter().filter(|name| name.upload.is_none()).count();
     offers.unchecked += found.objects.saturating_sub(named as u64);
-    Ok(offers.describe())
+    offers.describe()
+}
+
+/// Says why a purge of this many blocks leaves some of them in use. `None` if it leaves none.
+fn describe_rest(found: &Purge, block_count: usize) -> Option<&'static str> {
+    if found.more {
+        Some("More objects are affected than one step can cover, so you will be asked again.")
+    } else if found.unknown > 0 {
+        Some(
+            "Some affected objects were not found. Run `mews repair block-refs`, and answer again.",
+        )
+    } else if found.unneeded.len() < block_count {
+        Some("Locked objects stay, so the problem remains for now. `mews lost` lists them.")
+    } else {
+        None
+    }
 }
 
 /// Deletes only the objects of blocks that every node has denied having. The node fetches the
@@ -303,24 +316,31 @@ async fn plan_purge(cx: &Cx, node: NodeId) -> Result<Plan, AdminError> {
         operations.push(retry);
         listing.names.sort_unstable();
         listing.names.dedup();
-        let (heading, result) = match listing.names.is_empty() {
-            true => ("No object needs the missing data any more.", "The problem is cleared."),
-            false => (
+        // The other node's preview has the names only as text, and does not say what stays.
+        let found = Box::pin(purge::preview_purge(cx, &hashes)).await?;
+        let rest = describe_rest(&found, hashes.len());
+        let (heading, result) = match (listing.names.is_empty(), rest.is_none()) {
+            (true, true) => {
+                ("No object needs the missing data any more.", "The problem is cleared.")
+            }
+            (true, false) => ("No object can be deleted now.", "Nothing was deleted."),
+            (false, _) => (
                 "No node has the data of these objects, so they will be deleted:",
                 "The objects are deleted.",
             ),
         };
-        let mut lines = describe_undos(cx, &hashes).await?;
+        let mut lines = describe_undos(cx, &found).await;
         lines.extend(
             listing.describe(heading.to_owned(), "There are more; `mews lost` lists them all."),
         );
+        lines.extend(rest.map(str::to_owned));
         Plan {
             lines,
             loses_data: true,
             may_not_fit: false,
             given_up: [listing.names, lost].concat(),
             operations,
-            result: result.to_owned(),
+            result: rest.map_or_else(|| result.to_owned(), |rest| format!("{result} {rest}")),
         }
     };
     if errors.len() > PURGE_MAX {
@@ -329,4 +349,50 @@ async fn plan_purge(cx: &Cx, node: NodeId) -> Result<Plan, AdminError> {
         plan.result = format!("{} {line}", plan.result);
     }
     Ok(plan)
+}
+
+#[cfg(test)]
+mod tests {
+    use mews_core::testing::{Req, cluster::Cluster};
+    use mews_job::{Job, block::inspect};
+
+    use super::*;
+
+    /// The plan for a single node that has lost the only block of its only object. That object was
+    /// uploaded with a legal hold, whose status is now `hold`.
+    fn plan_purge_with_legal_hold(hold: &str) -> Plan {
+        let mut cluster = Cluster::replicated(1);
+        let versioning =
+            "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+        let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+                    </ObjectLockConfiguration>";
+        let put = Req::put("/bucket/k", "x".repeat(9000)).with_md5();
+        let status = format!("<LegalHold><Status>{hold}</Status></LegalHold>");
+        for request in [
+            Req::put("/bucket?versioning", versioning),
+            Req::put("/bucket?object-lock", lock).with_md5(),
+            put.header("x-amz-object-lock-legal-hold", "ON"),
+            Req::put("/bucket/k?legal-hold", status).with_md5(),
+        ] {
+            assert_eq!(cluster.send(0, request).outcome(), "200");
+        }
+        let blocks = Vec::from_iter(cluster.hosts[0].blocks());
+        cluster.hosts[0].lose_blocks();
+        cluster
+            .run_flow(0, move |cx| async move { inspect::queue_retry(&cx, &blocks).await })
+            .unwrap();
+        cluster.run(0, Job::Fetch);
+        cluster.run_flow(0, |cx| async move { plan_purge(&cx, cx.view().node).await }).unwrap()
+    }
+
+    #[test]
+    fn plan_of_a_purge_says_that_locked_objects_stay() {
+        for (hold, stays) in [("ON", true), ("OFF", false)] {
+            let Plan { lines, result, .. } = plan_purge_with_legal_hold(hold);
+            for text in [lines.join(" "), result] {
+                assert_eq!(text.contains("Locked objects stay"), stays, "{text}");
+                assert_eq!(text.contains("be deleted:") || text.contains("are deleted"), !stays);
+            }
+        }
+    }
 }

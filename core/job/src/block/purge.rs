@@ -27,7 +27,7 @@ use crate::{
     version_name::{VersionName, name_version},
 };
 
-/// References per block and purge. More references take another purge.
+/// Live references per block and purge. More references take another purge.
 pub const REFS_MAX: usize = 10_000;
 
 /// References per read. The pages of all blocks of a purge are in memory at once.
@@ -95,7 +95,7 @@ struct ShardPurge {
     objects: u64,
     uploads: u64,
     names: Vec<VersionName>,
-    /// The data of objects that stay, because they are locked or have just changed.
+    /// The data of objects and uploads that stay, because they are locked or have just changed.
     left: Vec<VersionId>,
 }
 
@@ -181,7 +181,8 @@ async fn read_references(cx: &Cx, block: Hash) -> Result<References, PeerError> 
     let pager = Pager::quorum(cx, Position::of_block(block), Table::BlockRef, range);
     let mut pager = pager.limit(REFS_PER_READ);
     let mut references = References::default();
-    for _ in 0..REFS_MAX {
+    // Dropped references do not count. Those of an earlier purge would otherwise hide the rest.
+    while references.owned.len() as u64 + references.unknown < REFS_MAX as u64 {
         let Some((row_key, value)) = pager.next_row().await? else { return Ok(references) };
         let (_, data) = parse_block_ref(&row_key)?;
         match table::decode(Table::BlockRef, &value)? {
@@ -203,9 +204,10 @@ async fn purge_shard(
     let mut rows = Vec::new();
     for row in find_affected_rows(cx, position, data).await? {
         match &row.object {
-            Some(object) if !may_delete(cx, &row.key, object).await? => {
-                purge.left.extend(row.data.iter().filter(|_| object.lock.is_some()));
-            }
+            // The row that keeps this version follows, and only that has the present lock. Once it
+            // is deleted, an older version may become current again.
+            Some(object) if !key::is_version(&row.key) && object.slot.is_some() => {}
+            Some(object) if is_locked(cx, object).await? => purge.left.extend(row.data),
             Some(_) | None => rows.push(row),
         }
     }
@@ -224,8 +226,9 @@ async fn purge_shard(
     for (row, is_purged) in rows.into_iter().zip(are_purged) {
         match row.object {
             Some(_) if is_purged => purge.objects += 1,
-            Some(_) => purge.left.extend(row.data),
-            None => purge.uploads += u64::from(is_purged),
+            None if is_purged => purge.uploads += 1,
+            // The row has changed, so its blocks may still be in use, as after a completion.
+            Some(_) | None => purge.left.extend(row.data),
         }
     }
     Ok(purge)
@@ -287,25 +290,21 @@ async fn delete_row(cx: &Cx, position: Position, row: &AffectedRow) -> Result<bo
     }
 }
 
-async fn may_delete(cx: &Cx, row_key: &[u8], row: &ObjectRow) -> Result<bool, PeerError> {
-    if !key::is_version(row_key) && row.slot.is_some() {
-        // The row that keeps this version follows. Once it is deleted, an older version may become
-        // current again.
-        return Ok(false);
-    }
+/// Whether object lock keeps the version in this row. If so, logs the reason.
+async fn is_locked(cx: &Cx, row: &ObjectRow) -> Result<bool, PeerError> {
     let now = LockTime::read(cx, row.lock).await?;
-    let is_locked =
+    let is_locked_at =
         |time: LockTime| row.lock.is_some_and(|lock| time.forbids_deletion(lock, false));
-    if is_locked(now.without_doubt()) {
+    if is_locked_at(now.without_doubt()) {
         log::warn!("a version with lost data stays, because it is protected by object lock");
-    } else if is_locked(now) {
+    } else if is_locked_at(now) {
         log::warn!(
             "a version with lost data stays, because its retention has ended only by a clock that \
              has jumped, or while the node was off; if the clock is right, run \
              `mews node confirm clock`"
         );
     }
-    Ok(!is_locked(now))
+    Ok(is_locked_at(now))
 }
 
 /// Deletes the version in this row, unless it was locked or has changed meanwhile. Returns whether

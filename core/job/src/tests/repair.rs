@@ -453,6 +453,23 @@ fn purge_deletes_only_objects_that_contain_the_block() {
 }
 
 #[test]
+fn purge_reads_past_the_references_that_an_earlier_one_has_dropped() {
+    let mut cluster = fully_replicated(1);
+    let lost = test_block(0).hash();
+    let dropped = (0..=crate::block::purge::REFS_MAX as u64).map(|number| Op::Merge {
+        table: Table::BlockRef,
+        key: key::block_ref(lost, test_id(number)),
+        value: table::encode(&BlockRefRow::Dropped),
+        inline: None,
+    });
+    cluster.hosts[0].apply_ops(dropped.collect());
+    let purged = cluster.run_flow(0, move |cx| async move {
+        crate::block::purge::purge_blocks(&cx, &[lost]).await
+    });
+    assert_eq!(purged.unwrap().unneeded, [lost]);
+}
+
+#[test]
 fn rebalance_reports_unmoved_blocks_until_it_succeeds() {
     let mut cluster = fully_replicated(1);
     let host = &mut cluster.hosts[0];
