@@ -335,9 +335,8 @@ fn released_file_stays_while_it_is_the_last_copy() {
     assert_eq!(list_copies_after_reap(&mut cluster), [1]);
 }
 
-/// The one holder that answers may be lost while the node waits for the silent ones.
-#[test]
-fn released_file_stays_while_only_one_of_three_holders_confirms_its_own() {
+/// The first node has released its file of the block to the three others.
+fn release_to_three_holders() -> (Cluster, Payload) {
     let mut cluster = Cluster::without_rows(4, &build_layout(1, 4, |_| vec![1, 2, 3]));
     let block = test_block(1);
     for host in &mut cluster.hosts {
@@ -348,11 +347,32 @@ fn released_file_stays_while_only_one_of_three_holders_confirms_its_own() {
         assert_eq!(cluster.run(at, Job::Fetch), JobOutcome::Done);
     }
     assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    (cluster, block)
+}
+
+/// The one holder that answers may be lost while the node waits for the silent ones.
+#[test]
+fn released_file_stays_while_only_one_of_three_holders_confirms_its_own() {
+    let (mut cluster, block) = release_to_three_holders();
     for (down, is_kept) in [(&[2, 3][..], true), (&[3], false)] {
         cluster.set_down(down);
         cluster.elapse(PAST_ALL_DELAYS);
         cluster.run_to_end(0, Job::Queue);
         assert_eq!(cluster.hosts[0].is_block_intact(block.hash()), is_kept, "{down:?}");
+    }
+}
+
+/// The holders that lack the block may themselves wait for this node to make room.
+#[test]
+fn tight_disk_frees_a_released_file_that_one_holder_has_if_all_answer() {
+    let (mut cluster, block) = release_to_three_holders();
+    cluster.hosts[2..].iter().for_each(|host| host.lose_block(block.hash()));
+    for (shortage, down, is_kept) in [(0, &[][..], true), (1, &[3], true), (1, &[], false)] {
+        cluster.hosts[0].faults.shortage.bytes = shortage;
+        cluster.set_down(down);
+        cluster.elapse(PAST_ALL_DELAYS);
+        cluster.run_to_end(0, Job::Queue);
+        assert_eq!(cluster.hosts[0].is_block_intact(block.hash()), is_kept, "{shortage} {down:?}");
     }
 }
 

@@ -136,7 +136,8 @@ impl BlockGate {
         cx: &Cx,
         entries: Vec<ReapEntry>,
     ) -> Result<Vec<ReapEntry>, PeerError> {
-        let last_copies = select_last_copies(cx, entries.iter().map(|(_, block)| *block)).await?;
+        let blocks = entries.iter().map(|(_, block)| *block);
+        let last_copies = select_last_copies(cx, blocks, is_short_of_space(cx).await).await?;
         if last_copies.is_empty() {
             return Ok(entries);
         }

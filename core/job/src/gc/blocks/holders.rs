@@ -30,6 +30,8 @@ struct ReleasedBlock {
     needed_by: Vec<NodeId>,
     /// Whether a holder has not answered, or may need the block and lacks a sound file.
     must_stay: bool,
+    /// Whether a holder has not answered.
+    has_silent_holder: bool,
     /// The number of holders that need the block and have a file.
     other_files: usize,
 }
@@ -96,6 +98,7 @@ pub(super) async fn select_unneeded_blocks(cx: &Cx, hashes: Vec<Hash>) -> Vec<Ha
 pub(super) async fn select_last_copies(
     cx: &Cx,
     hashes: impl Iterator<Item = Hash>,
+    is_short_of_space: bool,
 ) -> Result<BTreeSet<Hash>, PeerError> {
     let view = cx.view();
     // A node that gets a partition back may lack its references until reads rely on that node.
@@ -113,7 +116,12 @@ pub(super) async fn select_last_copies(
     ask_holders(cx, &mut blocks).await;
     // One file is too few while another holder is silent or lacks its own. Nodes may be failing
     // then, and that answer can be outdated by the time that the silent ones have timed out.
-    blocks.retain(|_, block| block.other_files < 2);
+    // A tight disk accepts one file if all have answered. Two full nodes could otherwise each keep
+    // spare files for the other, so that neither has the room to fetch them.
+    blocks.retain(|_, block| {
+        let files_needed = if is_short_of_space && !block.has_silent_holder { 1 } else { 2 };
+        block.other_files < files_needed
+    });
     release_absent_blocks(cx, &mut blocks).await?;
     blocks.retain(|_, block| block.must_stay);
     Ok(blocks.into_keys().collect())
@@ -144,7 +152,9 @@ async fn ask_holders(cx: &Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
         if let Err(error) = ask_holder(cx, holder, &hashes, blocks).await {
             log::debug!("offload: cannot compare blocks with {holder:?}: {error}");
             for hash in &hashes {
-                blocks.get_mut(hash).expect("made from the same blocks").must_stay = true;
+                let block = blocks.get_mut(hash).expect("made from the same blocks");
+                block.must_stay = true;
+                block.has_silent_holder = true;
             }
         }
     }
