@@ -73,6 +73,28 @@ fn a_former_holder_covers_no_gap_that_began_after_it_left() {
 }
 
 #[test]
+fn a_later_release_of_other_partitions_does_not_extend_the_cover_of_a_former_holder() {
+    let mut store = Store::new(2);
+    let bucket = BucketId::from_hex(&store.id).unwrap();
+    let find_partition = |shard| usize::from(Position::of_shard(bucket, shard).0 >> 8);
+    let has_shard = |partition| (0..64).any(|it| find_partition(it) == partition);
+    store.cluster.set_layouts(&[&build_layout(2, 2, |_| vec![0])], 2);
+    store.run_jobs(&[Job::Trash]);
+    store.mark_time();
+    let without_bucket = build_layout(3, 2, |partition| vec![usize::from(has_shard(partition))]);
+    store.cluster.set_layouts(&[&without_bucket], 3);
+    store.run_jobs(&[Job::Trash]);
+    store.cluster.elapse(HOUR);
+
+    // A start in which the job has not run breaks the trash.
+    store.cluster.hosts[1].view_mut().boot += 2;
+    store.cluster.set_layouts(&[&build_layout(4, 2, |_| vec![1])], 4);
+    store.run_jobs(&[Job::Trash]);
+    store.list_all_nodes_in_status();
+    assert!(store.make_plan().has_uncovered_gap);
+}
+
+#[test]
 fn a_holder_that_gains_partitions_still_covers_those_that_it_had() {
     for gains_a_shard in [false, true] {
         let mut store = Store::new(2);

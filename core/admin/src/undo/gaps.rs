@@ -9,7 +9,10 @@ use mews_base::{
     time::Timestamp,
 };
 use mews_cluster::{node::control, task::Cx, view::Ring};
-use mews_store::{table::access::BucketRow, trash::EarlierCoverage};
+use mews_store::{
+    table::access::BucketRow,
+    trash::{EarlierCoverage, RangeRelease},
+};
 
 use super::{bucket::UndoSource, coverage::has_quorums, listing::KeyPage, period::Period};
 
@@ -33,8 +36,8 @@ pub(super) struct TrashSource {
     /// `None` while the node keeps nothing.
     pub complete_since: Option<Timestamp>,
     pub earlier: Vec<EarlierCoverage>,
-    /// When the node last gave up ranges, if it tells.
-    pub released_at: Option<Timestamp>,
+    /// Empty if the node has given up no range, or runs the previous release.
+    pub releases: Vec<RangeRelease>,
     /// Includes the loss of a snapshot, whose rows the trash has skipped.
     pub rows_evicted_until: Option<Timestamp>,
     pub blocks_evicted_until: Option<Timestamp>,
@@ -131,9 +134,11 @@ pub(super) fn has_uncovered_gap(
     let is_covered = |shard| {
         let (holders, sources) = (view.ring.holders(shard), view.ring.sources(shard));
         // A former holder knows nothing of the time after it left, so another must take over.
-        let find_end = |trash: &TrashSource| match trash.released_at {
-            Some(at) if !holders.contains(&trash.node) => at,
-            Some(_) | None => Timestamp(u64::MAX),
+        let find_end = |trash: &TrashSource| {
+            if holders.contains(&trash.node) || trash.releases.is_empty() {
+                return Timestamp(u64::MAX);
+            }
+            trash.releases.iter().rfind(|it| it.has_held(shard)).map_or(Timestamp(0), |it| it.at)
         };
         let mut from = start;
         loop {

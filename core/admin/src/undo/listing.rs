@@ -223,7 +223,7 @@ impl KeyPage {
         }
         trash.complete_since = listed.coverage.complete_since.map(|start| start.max(expired.end));
         trash.earlier = listed.earlier;
-        trash.released_at = listed.released_at;
+        trash.releases = listed.releases;
         trash.rows_evicted_until = trash.rows_evicted_until.max(listed.coverage.evicted_until);
         match table::decode_optional(Table::Bucket, listed.bucket) {
             Ok(bucket) => trash.bucket = bucket,

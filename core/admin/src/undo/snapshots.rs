@@ -81,7 +81,7 @@ fn parse_trash(node: NodeId, answer: &LocalListSnapshotsResponse) -> TrashSource
         node,
         complete_since: None,
         earlier: Vec::new(),
-        released_at: None,
+        releases: Vec::new(),
         rows_evicted_until: parse_time(&answer.metadata_evicted_until),
         blocks_evicted_until: parse_time(&answer.data_evicted_until),
         bucket: None,

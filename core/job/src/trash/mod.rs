@@ -27,7 +27,7 @@ use mews_domain::{
 use mews_store::{
     Table,
     table::{key, names::MetaKey},
-    trash::{self, EarlierCoverage, TrashState, TrashSwitch},
+    trash::{self, EarlierCoverage, RangeRelease, TrashState, TrashSwitch},
 };
 
 use self::{
@@ -243,8 +243,12 @@ fn advance_state(before: TrashState, view: &View, times: Times) -> TrashState {
     // command or a refused start looks the same, and so causes a gap although nothing is lost.
     let has_seen_each_start = (before.boot..=before.boot + 1).contains(&view.boot);
     let has_gained_ranges = !are_within(&before.released, &released);
-    let released_at =
-        if are_within(&released, &before.released) { before.released_at } else { Some(times.now) };
+    let mut releases = before.releases.clone();
+    if !are_within(&released, &before.released) {
+        // No undo reaches beyond the horizon, so it needs no release from before that.
+        releases.retain(|it| it.at >= times.horizon);
+        releases.push(RangeRelease { at: times.now, lacked: before.released.clone() });
+    }
     let is_unbroken = has_seen_each_start && !has_gained_ranges;
     // A node also counts as recovering after each start, until a peer has confirmed its database.
     let has_lost_rows = view.recovering && view.complete_version < view.ring.oldest();
@@ -261,7 +265,7 @@ fn advance_state(before: TrashState, view: &View, times: Times) -> TrashState {
     earlier.retain(|it| {
         has_seen_each_start && !has_lost_rows && !times.is_misdated(it.complete_since)
     });
-    TrashState { complete_since, boot: view.boot, released, oldest, earlier, released_at }
+    TrashState { complete_since, boot: view.boot, released, oldest, earlier, releases }
 }
 
 fn are_within(inner: &[(Position, Position)], outer: &[(Position, Position)]) -> bool {

@@ -86,9 +86,26 @@ pub struct TrashState {
     /// One for each gain of ranges, oldest first.
     #[serde(rename = "e", default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierCoverage>,
-    /// When the node last gave up ranges. Its trash has none of their later changes.
-    #[serde(rename = "a", default, skip_serializing_if = "Option::is_none")]
-    pub released_at: Option<Timestamp>,
+    /// One for each time that the node gave up ranges, oldest first.
+    #[serde(rename = "l", default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<RangeRelease>,
+}
+
+/// The node gave up ranges at this time, so its trash has none of their later changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RangeRelease {
+    #[serde(rename = "a")]
+    pub at: Timestamp,
+    /// The ranges that the node already lacked before.
+    #[serde(rename = "r")]
+    pub lacked: Vec<(Position, Position)>,
+}
+
+impl RangeRelease {
+    /// Whether the node still held the position just before this release.
+    pub fn has_held(&self, position: Position) -> bool {
+        !self.lacked.iter().any(|(first, last)| (first..=last).contains(&&position))
+    }
 }
 
 /// The period for which the trash is still complete in the ranges that its node already had before

@@ -9,7 +9,7 @@ use mews_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    EarlierCoverage, STATE_KEY, TrashState,
+    EarlierCoverage, RangeRelease, STATE_KEY, TrashState,
     entry::{self, ObjectBody},
     read_switch, read_usable,
 };
@@ -92,9 +92,8 @@ pub struct TrashPage {
     pub bucket: Option<Stored>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierCoverage>,
-    /// See [`TrashState::released_at`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub released_at: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<RangeRelease>,
 }
 
 /// The period for which one node's trash has all rows of a bucket that its snapshots lack.
@@ -168,18 +167,11 @@ pub(crate) fn answer_query(query: &TrashQuery, rows: &dyn Snapshot) -> Result<An
             let until = through.iter().map(skip_key).chain(end).min();
             let (entries, truncated) = list_entries(rows, &from, until.as_deref(), *since, *limit)?;
             let state: Option<TrashState> = read_switch(rows)?.and(read_usable(rows, STATE_KEY)?);
-            let TrashState { complete_since, earlier, released_at, .. } = state.unwrap_or_default();
+            let TrashState { complete_since, earlier, releases, .. } = state.unwrap_or_default();
             let evicted_until = read_evicted_until(rows, *bucket, *since)?;
             let coverage = Coverage { complete_since, evicted_until };
             let bucket = get_row(rows, Table::Bucket, &bucket.0)?;
-            Ok(Answer::Trash(TrashPage {
-                entries,
-                truncated,
-                coverage,
-                bucket,
-                earlier,
-                released_at,
-            }))
+            Ok(Answer::Trash(TrashPage { entries, truncated, coverage, bucket, earlier, releases }))
         }
         TrashQuery::Payload { bucket, key, version } => {
             Ok(Answer::Values(vec![find_payload(rows, *bucket, key, *version)?]))
