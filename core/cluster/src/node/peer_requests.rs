@@ -146,9 +146,12 @@ impl Node {
             log::warn!(
                 "according to node {}, all directories of this node were restored from an older \
                  backup. This node serves no rows until it has fetched later writes and deletions \
-                 from other nodes",
+                 from other nodes, and its invitations are revoked",
                 received.peer
             );
+            // The backup may have invitations that were used or revoked later. Their tokens would
+            // give out the secrets of the cluster again.
+            self.cluster.change_keyring(now, |file| file.invitations.clear());
             self.cluster.layouts.mark_rows_lost();
             self.jobs.schedule.make_due(now.mono, Job::Sync);
         }

@@ -219,6 +219,24 @@ fn ban_at_another_node_revokes_invitations() {
 }
 
 #[test]
+fn restored_node_revokes_the_invitations_of_its_backup() {
+    let mut net = start_cluster(3, 3);
+    invite_one(&mut net);
+    net.run_for(SECOND * 60);
+    net.stop(0);
+    let backup = net.machines[0].saved.clone();
+    net.start(0);
+    net.run_for(SECOND * 10);
+    assert!(ask_to_join(&mut net, 7).is_some(), "a restart keeps the invitation");
+    net.run_for(SECOND);
+    net.stop(0);
+    net.machines[0].saved = backup;
+    net.start(0);
+    net.run_for(SECOND * 2);
+    assert_eq!(ask_to_join(&mut net, 8), None);
+}
+
+#[test]
 fn store_grows_only_with_three_running_nodes_and_enough_space() {
     use layouts::growth::{self, Growth, Newcomer, plan_join};
 
