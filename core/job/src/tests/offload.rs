@@ -377,6 +377,17 @@ fn tight_disk_frees_a_released_file_that_one_holder_has_if_all_answer() {
 }
 
 #[test]
+fn tight_disk_keeps_a_released_file_if_the_only_other_one_has_rotted() {
+    let (mut cluster, block) = release_to_three_holders();
+    cluster.hosts[1].damage_block(block.hash());
+    cluster.hosts[2..].iter().for_each(|host| host.lose_block(block.hash()));
+    cluster.hosts[0].faults.shortage.bytes = 1;
+    cluster.elapse(PAST_ALL_DELAYS);
+    cluster.run_to_end(0, Job::Queue);
+    assert!(cluster.hosts[0].is_block_intact(block.hash()));
+}
+
+#[test]
 fn survivor_deletes_no_file_before_it_has_restored_its_references() {
     let (mut cluster, _) = with_former_holder(Some(BlockRefRow::Live { owner: None }));
     assert_eq!(cluster.run(1, Job::Fetch), JobOutcome::Done);

@@ -32,8 +32,8 @@ struct ReleasedBlock {
     must_stay: bool,
     /// Whether a holder has not answered.
     has_silent_holder: bool,
-    /// The number of holders that need the block and have a file.
-    other_files: usize,
+    /// Holders that need the block and have a file.
+    stored_by: Vec<NodeId>,
 }
 
 /// Removes the references of a page whose blocks are on all holders that need them. Returns how
@@ -116,15 +116,28 @@ pub(super) async fn select_last_copies(
     ask_holders(cx, &mut blocks).await;
     // One file is too few while another holder is silent or lacks its own. Nodes may be failing
     // then, and that answer can be outdated by the time that the silent ones have timed out.
-    // A tight disk accepts one file if all have answered. Two full nodes could otherwise each keep
-    // spare files for the other, so that neither has the room to fetch them.
-    blocks.retain(|_, block| {
-        let files_needed = if is_short_of_space && !block.has_silent_holder { 1 } else { 2 };
-        block.other_files < files_needed
-    });
+    blocks.retain(|_, block| block.stored_by.len() < 2);
+    if is_short_of_space {
+        accept_one_verified_file(cx, &mut blocks).await;
+    }
     release_absent_blocks(cx, &mut blocks).await?;
     blocks.retain(|_, block| block.must_stay);
     Ok(blocks.into_keys().collect())
+}
+
+/// Lets a block go if all holders have answered, and the one with a file has verified it. Two full
+/// nodes could otherwise each keep spare files for the other, so that neither has room to fetch.
+async fn accept_one_verified_file(cx: &Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
+    let has_one_file = |_: &Hash, block: &mut ReleasedBlock| {
+        block.must_stay && !block.has_silent_holder && block.stored_by.len() == 1
+    };
+    let mut candidates = BTreeMap::new();
+    for (hash, block) in blocks.extract_if(.., has_one_file) {
+        let needed_by = block.stored_by;
+        candidates.insert(hash, ReleasedBlock { needed_by, ..ReleasedBlock::default() });
+    }
+    verify_at_holders(cx, &mut candidates).await;
+    blocks.append(&mut candidates);
 }
 
 /// Whether the holders may yet restore references that were lost with destroyed nodes. They do so
@@ -190,7 +203,7 @@ async fn ask_holder(
         let block = blocks.get_mut(hash).expect("made from the same blocks");
         block.needed_by.push(node);
         block.must_stay |= !has_file;
-        block.other_files += usize::from(has_file);
+        block.stored_by.extend(has_file.then_some(node));
     }
     Ok(())
 }
