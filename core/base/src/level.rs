@@ -53,6 +53,8 @@ features! {
     DiskCompaction = 11,
     /// An object that the operator has restored from a returning node has the time of that.
     PublicationTime = 11,
+    /// A page of the trash says when its node has gained and given up ranges.
+    TrashRanges = 11,
 }
 
 /// A compatibility level; see the [module](self).

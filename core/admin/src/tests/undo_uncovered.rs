@@ -3,12 +3,16 @@
 use mews_base::{
     date::to_iso8601,
     id::{BucketId, Position},
+    level::Level,
+    time::Timestamp,
 };
 use mews_cluster::{
     job::Job,
     node::{control::ReadStatus, status::NodeStatus},
+    task::Cx,
 };
 use mews_core::testing::cluster::build_layout;
+use mews_store::{Answer, Read, trash::TrashQuery};
 
 use super::{
     undo::{HOUR, Store},
@@ -92,6 +96,31 @@ fn a_later_release_of_other_partitions_does_not_extend_the_cover_of_a_former_hol
     store.run_jobs(&[Job::Trash]);
     store.list_all_nodes_in_status();
     assert!(store.make_plan().has_uncovered_gap);
+}
+
+#[test]
+fn a_node_tells_of_its_gains_and_releases_only_once_all_nodes_are_upgraded() {
+    let mut store = Store::new(2);
+    for (version, holder) in [(2, 0), (3, 1), (4, 0)] {
+        store.cluster.set_layouts(&[&build_layout(version, 2, |_| vec![holder])], version);
+        store.run_jobs(&[Job::Trash]);
+    }
+    let bucket = BucketId::from_hex(&store.id).unwrap();
+    let peer = store.cluster.hosts[0].view.node;
+    for (level, tells) in [(Level::OLDEST_PEER, false), (Level::CURRENT, true)] {
+        store.cluster.hosts[0].view_mut().level = level;
+        let query = TrashQuery::List {
+            bucket,
+            prefix: Vec::new(),
+            after: None,
+            through: None,
+            since: Timestamp(0),
+            limit: 1,
+        };
+        let read = move |cx: Cx| async move { cx.read(peer, Read::Trash(query)).await };
+        let Ok(Answer::Trash(page)) = store.cluster.run_flow(1, read) else { panic!("no page") };
+        assert_eq!([page.earlier.is_empty(), page.releases.is_empty()], [!tells; 2]);
+    }
 }
 
 #[test]
