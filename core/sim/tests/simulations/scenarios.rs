@@ -41,6 +41,7 @@ test_scenarios! {
     blind_searches_under_faults,
     closed_while_used_at_the_other_end,
     completed_twice,
+    damaged_row_of_two_copies,
     damaged_row_on_a_slow_disk,
     damaged_row_repair_timed_out,
     declared_a_week_late,
