@@ -140,6 +140,17 @@ fn refused_writes_take_spared_blocks_last_and_one_step_for_each_measurement() {
 }
 
 #[test]
+fn lasting_refusal_takes_later_snapshots_but_no_spared_block_before_a_new_measurement() {
+    let mut host = host_with_later_deletions();
+    measure_tight_disk(&mut host, true);
+    assert!(host.faults.shortage.is_outdated && host.snapshots.len() > 4);
+    host.faults.shortage.refusing_for = Some(Duration::from_secs(20));
+    run_jobs(&mut host);
+    run_jobs(&mut host);
+    assert_eq!((host.snapshots.len(), list_block_numbers(&host)), (4, SPARED.to_vec()));
+}
+
+#[test]
 fn new_loss_spares_the_deletions_after_the_former_boundary() {
     let mut host = host_with_later_deletions();
     record_loss(&mut host);

@@ -50,6 +50,11 @@ const GROUP_LEN: usize = 16;
 /// meanwhile.
 const DAMAGED_RETRY_DELAY: Duration = Duration::from_hours(1);
 
+/// How long a refusal of writes waits for the disks to show freed room, before it takes the later
+/// snapshots. That covers one measurement. A full wait before them, and another one before the
+/// spared data, would refuse writes for over a minute.
+const REFUSAL_PATIENCE: Duration = Duration::from_secs(15);
+
 /// The blocks that may yield, in the order in which a tight disk takes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tier {
@@ -169,7 +174,7 @@ pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
 async fn end_refusal(cx: &Cx, boundary: Option<Boundary>) -> Result<JobOutcome, PeerError> {
     let mut outcome = JobOutcome::Done;
     let measured = cx.ask(control::MeasureShortage).await;
-    if measured.refusing_for.is_none() || measured.is_outdated {
+    if measured.refusing_for.is_none_or(|time| measured.is_outdated && time < REFUSAL_PATIENCE) {
         return Ok(outcome);
     }
     while end_hold_for_room(cx, boundary, true).await? {
