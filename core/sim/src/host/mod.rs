@@ -54,6 +54,7 @@ use mews_core::{
 pub use options::{HostOptions, Installation};
 pub use process::Crash;
 pub use start::FailedStart;
+pub(crate) use timing_faults::COMMIT_DELAY_MAX;
 
 use crate::{
     body::IncomingBody,

@@ -15,6 +15,9 @@ use crate::{nemesis::WAKE_CRASH, world::World};
 /// One commit in this many is late.
 const DELAY_EVERY: u64 = 24;
 
+/// The longest time by which a commit is late.
+pub(crate) const COMMIT_DELAY_MAX: Duration = Duration::from_secs(RPC_TIMEOUT.as_secs() / 2);
+
 /// One commit of a job in this many ends its process.
 const CRASH_EVERY: u64 = 64;
 
@@ -32,8 +35,8 @@ impl Host {
             return None;
         }
         world.stats.slowdowns += 1;
-        let thousandths = u32::try_from(world.rng.range(20, 500)).unwrap_or(0);
-        Some(RPC_TIMEOUT * thousandths / 1000)
+        let share = u32::try_from(world.rng.range(20, 500)).unwrap_or(0);
+        Some(COMMIT_DELAY_MAX * share / 500)
     }
 
     /// Sometimes asks for a crash when a job learns that its batch is applied, on any node. The

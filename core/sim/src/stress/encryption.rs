@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_core::{
     admin_api::{
-        api::{RepairRequest, RepairType},
+        api::{Refusal, RepairRequest, RepairType},
         call::Call,
     },
     view::EncryptionKey,
@@ -48,7 +48,14 @@ impl Stress {
     fn launch_on_all_hosts(&mut self, repair: RepairType) -> Result<(), String> {
         let request = json!(RepairRequest::start(repair));
         for host in 0..self.cluster.hosts.len() {
-            self.call_admin(host, Call::LaunchRepairOperation, "node=self", &request)?;
+            // A node launches some repairs by itself, for example after a loss. The command
+            // `mews encryption rewrite` then waits for that run, too.
+            if let Err(refused) =
+                self.try_admin(host, Call::LaunchRepairOperation, "node=self", &request)
+                && refused.refusal != Some(Refusal::RepairRunning)
+            {
+                return Err(refused.message);
+            }
         }
         Ok(())
     }

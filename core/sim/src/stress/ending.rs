@@ -135,7 +135,9 @@ impl Stress {
         self.confirm_clocks_of(set_back)?;
         let now = self.cluster.world.now;
         self.run_until(now.after(ORPHAN_SEARCH_TIME))?;
-        if self.plan.options.has_failing_disks && self.plan.options.data_dirs > Some(1) {
+        let may_move_files =
+            self.plan.options.has_failing_disks && self.plan.options.data_dirs > Some(1);
+        if may_move_files {
             // A file that has just moved to another directory is too young for that search, but not
             // for the next day's.
             self.cluster.skip_time(DAY);
@@ -147,7 +149,14 @@ impl Stress {
         }
         self.wait_for_expiry()?;
         self.wait_for_abandoned_uploads()?;
-        self.converge()?;
+        if let Err(error) = self.converge() {
+            if !may_move_files && !has_misdated_file {
+                return Err(error);
+            }
+            // Work that fell due in the skipped day has run before the hosts had connected again.
+            // It has failed, and is retried only many hours later.
+            self.converge_within_days()?;
+        }
         if !self.plan.frees_unclaimed {
             self.read_listed_versions()?;
             return self.read_all();

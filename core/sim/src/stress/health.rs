@@ -10,7 +10,7 @@ use crate::{
     client::ClientRequest,
     copies,
     fault::PlantedFault,
-    host::{Crash, Host},
+    host::{COMMIT_DELAY_MAX, Crash, Host},
 };
 
 /// A status can be this old: a hanging connection times out after 15 s, and the calls on it after
@@ -118,8 +118,10 @@ impl Stress {
         let Some(host) = self.cluster.hosts.iter().find(claims_health) else { return Ok(()) };
         let number = host.number;
         if let Err(lack) = copies::check_copies(&self.cluster, host) {
-            // A job's write may be on its way to the last holder.
-            self.run_until(self.cluster.world.now.after(WRITE_DELAY_MAX))?;
+            // A job's write may be on its way to the last holder, which may also put it off.
+            let commit_delay =
+                if self.plan.options.delays_commits { COMMIT_DELAY_MAX } else { Duration::ZERO };
+            self.run_until(self.cluster.world.now.after(WRITE_DELAY_MAX + commit_delay))?;
             let again = copies::check_copies(&self.cluster, &self.cluster.hosts[number]);
             if again.is_err_and(|again| again == lack) {
                 return Err(format!("host {number} says that the cluster is healthy, but {lack}"));
