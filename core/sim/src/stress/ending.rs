@@ -150,7 +150,8 @@ impl Stress {
         self.wait_for_expiry()?;
         self.wait_for_abandoned_uploads()?;
         if let Err(error) = self.converge() {
-            if !may_move_files && !has_misdated_file {
+            let has_skipped_day = may_move_files || has_misdated_file;
+            if !has_skipped_day || !convergence::has_queued_work(&self.cluster) {
                 return Err(error);
             }
             // Work that fell due in the skipped day has run before the hosts had connected again.
