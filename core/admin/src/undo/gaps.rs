@@ -36,7 +36,7 @@ pub(super) struct TrashSource {
     /// `None` while the node keeps nothing.
     pub complete_since: Option<Timestamp>,
     pub earlier: Vec<EarlierCoverage>,
-    /// Empty if the node has given up no range, or a node still runs the previous release.
+    /// Empty if the node has given up no range. Other nodes tell theirs only once all are upgraded.
     pub releases: Vec<RangeRelease>,
     /// Includes the loss of a snapshot, whose rows the trash has skipped.
     pub rows_evicted_until: Option<Timestamp>,

@@ -50,9 +50,9 @@ const GROUP_LEN: usize = 16;
 /// meanwhile.
 const DAMAGED_RETRY_DELAY: Duration = Duration::from_hours(1);
 
-/// How long a refusal of writes waits for the disks to show freed room, before it takes the later
-/// snapshots. That covers one measurement. A full wait before them, and another one before the
-/// spared data, would refuse writes for over a minute.
+/// Once writes have been refused for this long, the later snapshots go even if the disks may not
+/// show all freed room yet. A full wait before them, and another one before the spared data, would
+/// refuse writes for over a minute.
 const REFUSAL_PATIENCE: Duration = Duration::from_secs(15);
 
 /// The blocks that may yield, in the order in which a tight disk takes them.
@@ -170,7 +170,8 @@ pub(crate) async fn free_blocks(cx: &Cx) -> Result<JobOutcome, PeerError> {
 }
 
 /// Call when no block after the `boundary` is left. If writes are refused, gives up the later
-/// snapshots, and then one step of the spared data, each after a new measurement of the disks.
+/// snapshots. If a new measurement of the disks still shows a refusal, one step of the spared data
+/// follows.
 async fn end_refusal(cx: &Cx, boundary: Option<Boundary>) -> Result<JobOutcome, PeerError> {
     let mut outcome = JobOutcome::Done;
     let measured = cx.ask(control::MeasureShortage).await;
