@@ -77,6 +77,25 @@ fn a_former_holder_covers_no_gap_that_began_after_it_left() {
 }
 
 #[test]
+fn a_clock_that_was_ahead_does_not_extend_the_cover_of_a_former_holder() {
+    let mut store = Store::new(2);
+    store.cluster.set_layouts(&[&build_layout(2, 2, |_| vec![0])], 2);
+    store.run_jobs(&[Job::Trash]);
+    store.mark_time();
+    store.cluster.skew[0] = 10 * 60 * 60 * 1000;
+    store.cluster.set_layouts(&[&build_layout(3, 2, |_| vec![1])], 3);
+    store.run_jobs(&[Job::Trash]);
+    store.cluster.skew[0] = 0;
+    store.cluster.elapse(HOUR);
+
+    // A start in which the job has not run breaks the trash.
+    store.cluster.hosts[1].view_mut().boot += 2;
+    store.run_jobs(&[Job::Trash]);
+    store.list_all_nodes_in_status();
+    assert!(store.make_plan().has_uncovered_gap);
+}
+
+#[test]
 fn a_later_release_of_other_partitions_does_not_extend_the_cover_of_a_former_holder() {
     let mut store = Store::new(2);
     let bucket = BucketId::from_hex(&store.id).unwrap();

@@ -7,9 +7,9 @@ use super::{
     digests::{DigestPlan, expand_digests, find_agreed},
     hedged::hedged_read_of_sets,
     repair::{self, RepairConditions, RepairOutcome},
-    restore::{check_intact, is_damaged_row_error, restore_rows},
+    restore::{check_intact, is_damaged_row_error, make_damage_retryable, restore_rows},
 };
-use crate::{effect::PeerError, task::Cx, view::Replicas};
+use crate::{effect::PeerError, task::Cx};
 
 /// The maximum number of attempts when a later version arrives between the answers and their
 /// repair. Each attempt fails only if the key was written meanwhile. So this is reached only if it
@@ -110,17 +110,6 @@ pub async fn read_from_nearest(
     check_answer(read, answer?)
 }
 
-/// Tells a client to try again if a damaged row has failed a read that needs more replicas than a
-/// read quorum, as before a write with two copies. The repair of tables restores that row from the
-/// others. A job gets the original error, and skips the row.
-fn soften_damage(cx: &Cx, (replicas, need): (Replicas<'_>, usize), error: PeerError) -> PeerError {
-    if need > replicas.read_quorum() && is_damaged_row_error(&error) && cx.serves_request() {
-        log::debug!("a replica cannot answer a read: {error}");
-        return PeerError::Syncing;
-    }
-    error
-}
-
 pub(super) async fn read_and_repair(
     cx: &Cx,
     position: Position,
@@ -157,7 +146,14 @@ pub(super) async fn read_and_repair(
             Box::pin(hedged_read_of_sets(cx, asked, &sets, call, failed)).await?
         } else {
             let answers = hedged_read_of_sets(cx, asked, &sets, |node| plan.ask(cx, node), failed);
-            answers.await.map_err(|error| soften_damage(cx, asked, error))?
+            match answers.await {
+                // As before a write with two copies, the sound replicas would be enough for an
+                // ordinary read, so the repair of tables can restore the row.
+                Err(error) if need > replicas.read_quorum() => {
+                    return Err(make_damage_retryable(cx, error));
+                }
+                answers => answers?,
+            }
         };
         plan = DigestPlan::without_digests(&read);
         let (nodes, mut answers): (Vec<_>, Vec<_>) = answers.into_iter().unzip();

@@ -17,6 +17,16 @@ pub(super) fn is_damaged_row_error(error: &PeerError) -> bool {
     matches!(error, PeerError::Store(StoreError::Damaged { .. }))
 }
 
+/// Tells a client to try again after a replica has failed because of a damaged row, which it
+/// restores from the other replicas. A job gets the original error, and skips the row.
+pub(super) fn make_damage_retryable(cx: &Cx, error: PeerError) -> PeerError {
+    if is_damaged_row_error(&error) && cx.serves_request() {
+        log::debug!("a replica cannot serve a request: {error}");
+        return PeerError::Syncing;
+    }
+    error
+}
+
 /// The answer to a scan, if all of its rows are sound. A damaged row may be newer than the other
 /// replicas' rows.
 pub(super) fn check_intact(read: &Read, answer: Answer) -> Result<Answer, PeerError> {

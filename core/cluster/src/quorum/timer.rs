@@ -15,7 +15,7 @@ use mews_base::{id::NodeId, time::Instant};
 use mews_store::Outcome;
 
 use super::{
-    hedged::PendingCalls, is_single_node, restore::is_damaged_row_error, write::PendingCommit,
+    hedged::PendingCalls, is_single_node, restore::make_damage_retryable, write::PendingCommit,
 };
 use crate::{
     effect::PeerError,
@@ -94,8 +94,13 @@ impl<'a> WriteTimer<'a> {
             }
             Some(_) | None => pending.next().await,
         };
-        if !matches!(answer, Ok(Outcome::Applied(_))) {
-            return (key, answer.map_err(|error| self.soften_damage(error)));
+        let has_other_replicas = self.deadline.is_some();
+        match answer {
+            Ok(Outcome::Applied(_)) => {}
+            Err(error) if has_other_replicas => {
+                return (key, Err(make_damage_retryable(self.cx, error)));
+            }
+            Ok(Outcome::Refused { .. }) | Err(_) => return (key, answer),
         }
         let now = self.cx.now().mono;
         if !self.is_block && self.deadline.is_some_and(|deadline| now > deadline) {
@@ -105,17 +110,6 @@ impl<'a> WriteTimer<'a> {
             self.first_peer_ack_at.get_or_insert(now);
         }
         (key, answer)
-    }
-
-    /// A replica restores its damaged row from the others, so a client should try again. A job
-    /// skips the row instead.
-    fn soften_damage(&self, error: PeerError) -> PeerError {
-        let has_replicas = self.deadline.is_some();
-        if has_replicas && is_damaged_row_error(&error) && self.cx.serves_request() {
-            log::debug!("a replica cannot apply a write: {error}");
-            return PeerError::Syncing;
-        }
-        error
     }
 }
 

@@ -20,7 +20,7 @@ use mews_store::{
     Op, Rows, Table,
     table::{
         self,
-        access::{AliasRow, BucketRow, Lww, is_internal_alias},
+        access::{AccessKeyRow, AliasRow, BucketRow, Lww, is_internal_alias},
         key,
         merge::Row,
         object::{Content, ObjectRow},
@@ -74,6 +74,12 @@ pub(super) async fn settle_buckets(cx: &Cx, received: Timestamp) -> Result<(), P
                 commit_local(cx, vec![Op::merge(id.0, &row)]).await?;
             }
             replace_lost_names(cx, id, row).await?;
+        }
+    }
+    let mut keys = page_through(cx, Table::AccessKey);
+    while let Some(page) = compare_page::<AccessKeyRow>(&mut keys).await? {
+        for copies in page {
+            yield_local_names(cx, copies, received).await?;
         }
     }
     Ok(())
@@ -200,14 +206,61 @@ async fn yield_name(
     if let Some(id) = owner
         && alias.bucket.value != owner
     {
-        let ours = get_row::<BucketRow>(cx, Table::Bucket, &id.0).await?;
-        let theirs = read_one::<BucketRow>(cx, &id.0).await?;
-        let bucket = ours.into_iter().chain(theirs).reduce(Row::merge);
-        if bucket.is_some_and(|it| !it.deleted && it.global_aliases().any(|used| used == name)) {
+        let bucket = read_live_bucket(cx, id).await?;
+        if bucket.is_some_and(|it| it.global_aliases().any(|used| used == name)) {
             alias.bucket = Lww { at: Stamp(alias.bucket.at.0.saturating_add(1)), value: owner };
         }
     }
     commit_local(cx, vec![Op::merge(name, &alias)]).await
+}
+
+/// The bucket as it will be after the hand-over, unless either side has deleted it.
+async fn read_live_bucket(cx: &Cx, id: BucketId) -> Result<Option<BucketRow>, PeerError> {
+    let ours = get_row::<BucketRow>(cx, Table::Bucket, &id.0).await?;
+    let theirs = read_one::<BucketRow>(cx, &id.0).await?;
+    Ok(ours.into_iter().chain(theirs).reduce(Row::merge).filter(|it| !it.deleted))
+}
+
+/// Settles each local alias of an access key that the two sides have given to different buckets.
+/// As with a global name, the holders' bucket keeps it, and this side's bucket gets a new one.
+async fn yield_local_names(
+    cx: &Cx,
+    Copies { row_key, ours, theirs }: Copies<AccessKeyRow>,
+    received: Timestamp,
+) -> Result<(), PeerError> {
+    let Some(theirs) = theirs else { return Ok(()) };
+    let mut key = ours.clone().merge(theirs.clone());
+    let mut has_changed = false;
+    for (name, our_alias) in &ours.aliases {
+        let Some(their_alias) = theirs.aliases.get(name) else { continue };
+        let (Some(our_id), Some(their_id)) = (our_alias.value, their_alias.value) else { continue };
+        // Both sides knew an older alias, so one of them has replaced it on purpose.
+        let was_known = our_alias.at.min(their_alias.at).wall() < received;
+        if our_id == their_id || was_known || key.deleted {
+            continue;
+        }
+        let at = Stamp(our_alias.at.max(their_alias.at).0.saturating_add(1));
+        let owner = read_live_bucket(cx, their_id).await?.map_or(our_id, |_| their_id);
+        key.aliases.insert(name.clone(), Lww { at, value: Some(owner) });
+        has_changed = true;
+        let new_name = build_new_name(name, our_id);
+        // Another returning node may have added the new name, and the operator may have removed it.
+        if owner != our_id
+            && !key.aliases.contains_key(&new_name)
+            && read_live_bucket(cx, our_id).await?.is_some()
+        {
+            log::warn!(
+                "another bucket has taken the local alias {name} of the access key {} while this \
+                 node was away; its own bucket is now called {new_name}",
+                String::from_utf8_lossy(&row_key)
+            );
+            key.aliases.insert(new_name, Lww { at, value: Some(our_id) });
+        }
+    }
+    if has_changed {
+        commit_local(cx, vec![Op::merge(row_key, &key)]).await?;
+    }
+    Ok(())
 }
 
 /// Gives a bucket a new name for each one that no longer leads to it.

@@ -1,7 +1,7 @@
 //! A node returns after a skipped write quorum, with buckets that conflict with the holders'.
 
 use mews_base::id::BucketId;
-use mews_store::table::access::AliasRow;
+use mews_store::table::access::{AccessKeyRow, AliasRow, Lww};
 
 use super::{
     hidden_writes::{Disaster, LOST, SURVIVOR},
@@ -45,6 +45,78 @@ fn a_bucket_whose_name_the_holders_use_gets_a_new_one() {
         disaster.publish(0);
         assert_eq!(disaster.cluster.count_held(0), 0);
         assert_eq!(disaster.get(&path).unwrap(), "unseen");
+    }
+}
+
+/// The only access key of a node.
+fn read_key(disaster: &Disaster, at: usize) -> (Vec<u8>, AccessKeyRow) {
+    let (id, value) = disaster.cluster.hosts[at].store.rows(Table::AccessKey).next().unwrap();
+    (id.to_vec(), table::decode(Table::AccessKey, value).unwrap())
+}
+
+/// Makes `photos` a local alias of the bucket with this global name, on these nodes.
+fn set_local_alias(disaster: &mut Disaster, nodes: &[usize], bucket: &str) -> BucketId {
+    let (_, id) = list_names(disaster).into_iter().find(|(name, _)| name == bucket).unwrap();
+    disaster.cluster.elapse(Duration::from_secs(1));
+    let alias = Lww { at: Stamp::from_wall(disaster.cluster.now.wall), value: Some(id) };
+    for at in nodes.iter().copied() {
+        let (key_id, mut key) = read_key(disaster, at);
+        key.aliases.insert("photos".to_owned(), alias.clone());
+        disaster.cluster.hosts[at].apply_ops(vec![Op::merge(key_id, &key)]);
+    }
+    id
+}
+
+fn list_local_names(disaster: &Disaster) -> Vec<(String, BucketId)> {
+    let aliases = read_key(disaster, SURVIVOR).1.aliases.into_iter();
+    aliases.filter_map(|(name, alias)| Some((name, alias.value?))).collect()
+}
+
+#[test]
+fn a_bucket_whose_local_alias_the_holders_use_gets_a_new_one() {
+    for is_later in [false, true] {
+        let mut disaster = Disaster::new();
+        disaster.put("/scans", "");
+        disaster.observe(2);
+        disaster.stop_survivor();
+        let ours = set_local_alias(&mut disaster, &LOST, "scans");
+        disaster.continue_alone();
+        let theirs = set_local_alias(&mut disaster, &[SURVIVOR], "bucket");
+        if is_later {
+            set_local_alias(&mut disaster, &LOST, "scans");
+        }
+        LOST.into_iter().for_each(|at| disaster.hand_over(at));
+        let new_name = format!("photos-{:.8}", ours.to_string());
+        assert_eq!(list_local_names(&disaster), [("photos".to_owned(), theirs), (new_name, ours)]);
+    }
+}
+
+#[test]
+fn a_local_alias_does_not_yield_to_a_deleted_bucket() {
+    let mut disaster = Disaster::new();
+    disaster.put("/scans", "");
+    disaster.observe(2);
+    disaster.stop_survivor();
+    let ours = set_local_alias(&mut disaster, &LOST, "scans");
+    disaster.continue_alone();
+    set_local_alias(&mut disaster, &[SURVIVOR], "bucket");
+    disaster.delete("/bucket");
+    LOST.into_iter().for_each(|at| disaster.hand_over(at));
+    assert_eq!(list_local_names(&disaster), [("photos".to_owned(), ours)]);
+}
+
+#[test]
+fn a_local_alias_that_one_side_has_moved_on_purpose_gets_no_second_name() {
+    for nodes in [&LOST[..], &[SURVIVOR]] {
+        let mut disaster = Disaster::new();
+        disaster.put("/scans", "");
+        set_local_alias(&mut disaster, &[0, 1, 2], "bucket");
+        disaster.observe(2);
+        disaster.stop_survivor();
+        disaster.continue_alone();
+        let id = set_local_alias(&mut disaster, nodes, "scans");
+        LOST.into_iter().for_each(|at| disaster.hand_over(at));
+        assert_eq!(list_local_names(&disaster), [("photos".to_owned(), id)]);
     }
 }
 

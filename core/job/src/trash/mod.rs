@@ -244,6 +244,10 @@ fn advance_state(before: TrashState, view: &View, times: Times) -> TrashState {
     let has_seen_each_start = (before.boot..=before.boot + 1).contains(&view.boot);
     let has_gained_ranges = !are_within(&before.released, &released);
     let mut releases = before.releases.clone();
+    for release in releases.iter_mut().filter(|it| times.is_misdated(it.at)) {
+        // Its true time is unknown, so an undo must not rely on this node for those ranges.
+        release.at = Timestamp(0);
+    }
     if !are_within(&released, &before.released) {
         // No undo reaches beyond the horizon, so it needs no release from before that.
         releases.retain(|it| it.at >= times.horizon);

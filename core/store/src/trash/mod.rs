@@ -104,7 +104,7 @@ pub struct RangeRelease {
 impl RangeRelease {
     /// Whether the node still held the position just before this release.
     pub fn has_held(&self, position: Position) -> bool {
-        !self.lacked.iter().any(|(first, last)| (first..=last).contains(&&position))
+        is_outside(&self.lacked, position)
     }
 }
 
@@ -121,8 +121,15 @@ pub struct EarlierCoverage {
 
 impl EarlierCoverage {
     pub fn includes(&self, position: Position) -> bool {
-        !self.excluded.iter().any(|(first, last)| (first..=last).contains(&&position))
+        is_outside(&self.excluded, position)
     }
+}
+
+fn is_outside<'a>(
+    ranges: impl IntoIterator<Item = &'a (Position, Position)>,
+    position: Position,
+) -> bool {
+    !ranges.into_iter().any(|(first, last)| (*first..=*last).contains(&position))
 }
 
 crate::impl_decode!(TrashSwitch, TrashState);
