@@ -115,15 +115,24 @@ step("a destroyed node is replaced, and its successor has its name");
 
 const scope = ["GetClusterStatus", "GetClusterHealth", "GetClusterStatistics"];
 const { secretToken } = await callApi("post", "CreateAdminToken", { name: "viewer", scope });
+const viewerUrl = new URL(`#token=${secretToken}`, consoleUrl).href;
 await destroyMachine("new-office");
-await destroyMachine("parents");
-await openTab(new URL(`#token=${secretToken}`, consoleUrl).href);
+await openTab(viewerUrl);
 await page.getByText("Some options require a token with a wider scope").first().waitFor();
 assert.equal(await page.locator(".causes button:not([data-kind=leave])").count(), 0);
 await open("Nodes");
 await page.getByRole("rowheader", { name: "parents" }).waitFor();
 assert.equal(await page.getByRole("main").getByRole("button").count(), 0);
 step("a token without the scope has no buttons");
+
+await destroyMachine("parents");
+await waitUntil("a refused sign-in", async () => {
+  await openTab(viewerUrl);
+  const refusal = page.getByText("too few nodes to know whether the token is still valid");
+  await refusal.or(page.getByRole("heading", { name: "Overview" })).first().waitFor();
+  return refusal.isVisible();
+});
+step("a stored token does not sign in without a quorum");
 
 const { url } = mews("console");
 await openTab(url);

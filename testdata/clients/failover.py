@@ -62,13 +62,22 @@ def read_requests(log):
     return {event["began"]: event["outcome"] for event in map(json.loads, lines)}
 
 
+def wait_until_served(endpoint, log):
+    try:
+        wait_until(f"the client of {endpoint} is served", lambda: list(read_requests(log).values()).count("ok") >= 5)
+    except AssertionError as failure:
+        failure.add_note(f"Its outcomes: {set(read_requests(log).values())}")
+        raise
+
+
 def check_fail_over(lan, programs):
     home, app = start_cluster(lan, programs)
     app.write("Caddyfile", Page("ports.md").take("reverse_proxy", "caddyfile"))
     app.open_terminal(f"{shutil.which('caddy')} run > caddy.log 2>&1")
     wait_until("the proxy serves", lambda: app.attempt(f"curl --fail {ENDPOINTS['proxy']}/minio/health/ready")[0] == 0)
     logs = {endpoint: start_client(app, endpoint) for endpoint in ENDPOINTS}
-    wait_until("each client is served", lambda: all(list(read_requests(log).values()).count("ok") >= 5 for log in logs.values()))
+    for endpoint, log in logs.items():
+        wait_until_served(endpoint, log)
 
     run_shell(f"ip link set {home.cable} nomaster")
     cut = time.time()

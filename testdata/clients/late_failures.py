@@ -230,13 +230,13 @@ def run_client(folder, command, operation, address):
     )
 
 
-def check_response(route, response):
+def check_response(route, response, log):
     """Proves that the client has met the late failure, and not another one."""
     if route == "plain nginx":
-        assert re.match(rb"HTTP/1.0 500 ", response), f"HTTP/1.0 must get its status: {response}"
+        assert re.match(rb"HTTP/1.0 500 ", response), f"HTTP/1.0 must get its status: {response}\n{log}"
     else:
         is_broken = re.fullmatch(rb"HTTP/1.1 200 .*\?>[^<]*<!-- InternalError[^>\r]*\r\n", response, re.S)
-        assert is_broken, f"an early answer must break off without a document: {response}"
+        assert is_broken, f"an early answer must break off without a document: {response}\n{log}"
 
 
 def run_case(session_lock, folder, mewsd, client, operation, route):
@@ -259,7 +259,7 @@ def run_case(session_lock, folder, mewsd, client, operation, route):
     assert done.returncode != 0, f"the client reports a success, and the bucket has {keys}"
     assert keys == (["source"] if operation == "copy" else []), f"the bucket has {keys}"
     assert relay.late_response is not None, f"the client has failed before its {operation}: {done.stdout}"
-    check_response(route, bytes(relay.late_response))
+    check_response(route, bytes(relay.late_response), (folder / f"{mewsd.name}.log").read_text())
     shutil.rmtree(folder)
     return done.stdout.strip().splitlines()[-1]
 
