@@ -4,7 +4,7 @@
 //! the agreed time first, and then looks for doubts. So no job acts on a time for which nobody has
 //! looked, whichever event has brought the agreed time back.
 //!
-//! A pause lasts as long as its doubt. A [`Boundary`] decides what a tight disk takes meanwhile.
+//! A pause lasts as long as its doubt. A `Boundary` decides what a tight disk takes meanwhile.
 
 #[cfg(test)]
 mod tests;
