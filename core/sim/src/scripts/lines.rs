@@ -116,10 +116,11 @@ fn upload_once(stress: &mut Stress) -> Result<(), String> {
         1.15,
     )?;
     let status = read_status(stress, 1)?;
-    let mut lines = status.nodes.iter().flat_map(|node| &node.network.lines);
-    let rate =
-        lines.find(|line| line.peer == stress.cluster.hosts[0].node).and_then(|line| line.rate);
-    // Two connections have shared the line.
+    let lines = status.nodes.iter().flat_map(|node| &node.network.lines);
+    // The writer may send all blocks to one site. The other one has then had nothing to measure.
+    let from_writer = lines.filter(|line| line.peer == stress.cluster.hosts[0].node);
+    let rate = from_writer.filter_map(|line| line.rate).max();
+    // Two connections may have shared the line.
     let share = uplink_seconds(stress, rate.ok_or("no rate is shown")? as usize);
     check_at_most("error of the measured rate", (share - 0.75).abs(), 0.4)
 }

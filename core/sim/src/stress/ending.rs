@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use mews_core::{block::disk::Disk, time::Timestamp};
+use mews_core::{
+    block::disk::Disk,
+    store::Table,
+    table::{decode, object::ObjectRow},
+    time::Timestamp,
+};
 
 use super::{CONVERGE_TIMEOUT, MONTH, RECOVERY_TIME, SYNC_TIME, Stress, holds::DAY};
 use crate::{
@@ -37,9 +42,35 @@ impl Stress {
         self.watch_health_until(self.cluster.world.now.after(RECOVERY_TIME))?;
         self.reload_members()?;
         self.wait_for_reshards()?;
+        if self.plan.replication == 1 {
+            let every = Duration::from_secs(10);
+            let what = "a recovery did not end";
+            self.wait_until(what, CONVERGE_TIMEOUT, every, Self::check_no_row_blocks_reads)?;
+        }
         // Earlier writes are over by now, except for remains on which the replicas disagree.
         self.read_all()?;
         self.abort_uploads()
+    }
+
+    /// While the only copy moves to a recovering host, a failed write may have reached that host
+    /// alone. It serves no reads, and rejects the earlier row of the former holder. So that key
+    /// gets 503 until the recovery ends, which can take longer than [`RECOVERY_TIME`].
+    fn check_no_row_blocks_reads(&self) -> Result<(), String> {
+        let hosts = &self.cluster.hosts;
+        let find_stamp =
+            |value: &[u8]| decode::<ObjectRow>(Table::Object, value).ok().map(|row| row.stamp());
+        for host in hosts.iter().filter(|it| it.view().is_some_and(|view| view.recovering)) {
+            let rows = host.read_rows(Table::Object)?;
+            for other in hosts.iter().filter(|it| it.is_up()) {
+                let is_outdated = |(key, value): (&Vec<u8>, &Vec<u8>)| {
+                    rows.get(key).is_some_and(|later| find_stamp(later) > find_stamp(value))
+                };
+                if other.read_rows(Table::Object)?.iter().any(is_outdated) {
+                    return Err(format!("host {} is recovering with a later row", host.number));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Reads the members from the current layout: of two layouts applied during a partition, only

@@ -239,8 +239,14 @@ impl CarefulOperator<'_> {
         }
         let problems = self.read_problems(host)?.map_or_default(|status| status.problems);
         // A node looks for such rows up to five minutes after a change. They are from the bad day,
-        // not from the trial.
-        if !problems.is_empty() && problems.iter().all(|it| it.code == code::HELD_ROWS.name) {
+        // not from the trial. So are a staged change that the operator has left, and late messages.
+        let is_held = |problem: &ProblemResp| problem.code == code::HELD_ROWS.name;
+        let is_from_bad_day = |problem: &ProblemResp| {
+            is_held(problem)
+                || problem.code == code::STAGED_LAYOUT.name
+                || self.is_due_to_late_messages(problem)
+        };
+        if problems.iter().any(is_held) && problems.iter().all(is_from_bad_day) {
             self.has_late_question = true;
             return Ok(false);
         }
@@ -358,14 +364,18 @@ impl CarefulOperator<'_> {
         self.check_silence(if self.knows_of_loss { &of_lost_objects } else { &[] })
     }
 
+    fn is_due_to_late_messages(&self, problem: &ProblemResp) -> bool {
+        problem.code == code::LINE_SLOW.name
+            && self.operator.stress.cluster.net.conditions.late_every > 0
+    }
+
     fn check_silence(&mut self, expected: &[Code]) -> Result<(), String> {
-        let has_late_messages = self.operator.stress.cluster.net.conditions.late_every > 0;
-        let is_expected = |problem: &ProblemResp| {
-            expected.iter().any(|code| code.name == problem.code)
-                || (has_late_messages && problem.code == code::LINE_SLOW.name)
-        };
         for host in self.operator.list_running() {
             let status = self.read_problems(host)?.ok_or(format!("host {host} has no status"))?;
+            let is_expected = |problem: &ProblemResp| {
+                expected.iter().any(|code| code.name == problem.code)
+                    || self.is_due_to_late_messages(problem)
+            };
             if let Some(problem) = status.problems.iter().find(|it| !is_expected(it)) {
                 return Err(format!("{IS_SILENT}: {}", describe_problem(host, problem)));
             }
