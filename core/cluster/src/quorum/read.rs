@@ -147,8 +147,8 @@ pub(super) async fn read_and_repair(
         } else {
             let answers = hedged_read_of_sets(cx, asked, &sets, |node| plan.ask(cx, node), failed);
             match answers.await {
-                // As before a write with two copies, the sound replicas would be enough for an
-                // ordinary read, so the repair of tables can restore the row.
+                // This read needs more replicas than usual, as before a write with two copies. The
+                // others may suffice to restore a damaged row, so a retry can succeed.
                 Err(error) if need > replicas.read_quorum() => {
                     return Err(make_damage_retryable(cx, error));
                 }

@@ -55,6 +55,8 @@ impl Stress {
     /// While the only copy moves to a recovering host, a failed write may have reached that host
     /// alone. It serves no reads, and rejects the earlier row of the former holder. So that key
     /// gets 503 until the recovery ends, which can take longer than [`RECOVERY_TIME`].
+    ///
+    /// This matches any later row on a recovering host, whatever its origin.
     fn check_no_row_blocks_reads(&self) -> Result<(), String> {
         let hosts = &self.cluster.hosts;
         let find_stamp =

@@ -77,9 +77,9 @@ fn full_disk_damages_no_earlier_run_and_a_shorter_keep_makes_room() {
         let target = Site::start();
         target.expect(&["restore", backup, "--at", "1", "--yes"], 0, "Copied 16 objects");
         assert_eq!(target.bucket(BUCKET).get("0/file").as_bytes(), [1; 1 << 20]);
-        // The new contents may be those of ransomware, so even `--keep 0` frees no room. Whether
-        // the runs have seen enough of them to ask depends on the disk's overhead. Both the
-        // question and the advice without one name `--turns-over`.
+        // The new contents may be those of ransomware, so even `--keep 0` frees no room. The runs
+        // may or may not have seen enough of them to ask. Both the question and the advice without
+        // one name `--turns-over`.
         site.expect(&["backup", backup, "--keep", "0"], 1, &format!("--turns-over {BUCKET}"));
         site.run_ok(&["backup", backup, "--turns-over", BUCKET]);
         site.run_ok(&["backup", "verify", backup]);
