@@ -1,7 +1,7 @@
 //! Accidents after which the backup has the last copies: a rollback of the store, a purged history,
 //! and a run that lacks a deleted bucket.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, thread, time::Duration};
 
 use super::{Site, continued::copy_folder};
 use crate::daemon::{ACCESS_KEY, BUCKET};
@@ -21,6 +21,8 @@ fn roll_back_store() -> Site {
     ["a", "b", "c"].iter().for_each(|key| site.bucket(BUCKET).put(key, b"first"));
     site.run_ok(&["backup", &backup]);
     change_stopped_node(&mut site, |dir| copy_folder(dir, Path::new(&image)));
+    // A restore compares whole seconds, and leaves an object of the same second alone.
+    thread::sleep(Duration::from_secs(1));
     ["a", "new"].iter().for_each(|key| site.bucket(BUCKET).put(key, b"second"));
     site.run_ok(&["backup", &backup]);
     change_stopped_node(&mut site, |dir| {
