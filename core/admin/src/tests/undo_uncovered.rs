@@ -77,22 +77,30 @@ fn a_former_holder_covers_no_gap_that_began_after_it_left() {
 }
 
 #[test]
-fn a_clock_that_was_ahead_does_not_extend_the_cover_of_a_former_holder() {
-    let mut store = Store::new(2);
-    store.cluster.set_layouts(&[&build_layout(2, 2, |_| vec![0])], 2);
-    store.run_jobs(&[Job::Trash]);
-    store.mark_time();
-    store.cluster.skew[0] = 10 * 60 * 60 * 1000;
-    store.cluster.set_layouts(&[&build_layout(3, 2, |_| vec![1])], 3);
-    store.run_jobs(&[Job::Trash]);
-    store.cluster.skew[0] = 0;
-    store.cluster.elapse(HOUR);
+fn fast_clocks_do_not_extend_the_cover_of_a_former_holder() {
+    const AHEAD: u64 = 10 * 60 * 60 * 1000;
+    for (skew, later_skew) in [([AHEAD, 0], [0, 0]), ([AHEAD, 0], [AHEAD, 0]), ([AHEAD; 2], [0, 0])]
+    {
+        let mut store = Store::new(2);
+        store.cluster.set_layouts(&[&build_layout(2, 2, |_| vec![0])], 2);
+        store.run_jobs(&[Job::Trash]);
+        store.mark_time();
+        store.cluster.skew = skew.to_vec();
+        store.cluster.set_layouts(&[&build_layout(3, 2, |_| vec![1])], 3);
+        store.cluster.gossip_clocks();
+        store.run_jobs(&[Job::Trash]);
+        store.cluster.skew = later_skew.to_vec();
+        store.cluster.elapse(HOUR);
+        store.cluster.gossip_clocks();
 
-    // A start in which the job has not run breaks the trash.
-    store.cluster.hosts[1].view_mut().boot += 2;
-    store.run_jobs(&[Job::Trash]);
-    store.list_all_nodes_in_status();
-    assert!(store.make_plan().has_uncovered_gap);
+        // A start in which the job has not run breaks the trash.
+        store.cluster.hosts[1].view_mut().boot += 2;
+        store.run_jobs(&[Job::Trash]);
+        store.list_all_nodes_in_status();
+        let request = store.build_request(json!({ "dryRun": true }));
+        let page = store.cluster.admin(1, "UndoDeletions", &request).ok();
+        assert_eq!(page["hasUncoveredGap"], true, "{skew:?}, {later_skew:?}");
+    }
 }
 
 #[test]

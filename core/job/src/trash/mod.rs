@@ -17,7 +17,7 @@ use mews_cluster::{
     effect::PeerError,
     node::{control, pace::WorkKind},
     task::Cx,
-    view::{LatestTime, View},
+    view::{AgreedTime, LatestTime, View},
 };
 use mews_domain::{
     clock::{ClockState, assess_clock},
@@ -86,6 +86,8 @@ async fn read_switch(cx: &Cx) -> Result<Option<(TrashSwitch, u64)>, PeerError> {
 #[derive(Clone, Copy)]
 struct Times {
     now: Timestamp,
+    /// The time of most storage nodes, or of this one if that is earlier. 0 if none is agreed.
+    agreed: Timestamp,
     /// Earlier dates have expired. It is 0 without an agreed time, and while data is in doubt.
     horizon: Timestamp,
     /// `None` if this node's clock is behind.
@@ -96,13 +98,14 @@ impl Times {
     async fn read(cx: &Cx, lifetime: Duration) -> Result<Self, PeerError> {
         let view = cx.view();
         let now = view.corrected_time(cx.now()).date();
+        let agreed = view.agreed_time(cx.now()).map_or(Timestamp(0), AgreedTime::date);
         let clock = assess_clock(cx).await?;
         if let ClockState::Behind(known) = clock {
-            return Ok(Self { now: now.max(known), horizon: Timestamp(0), latest: None });
+            return Ok(Self { now: now.max(known), agreed, horizon: Timestamp(0), latest: None });
         }
         let expiry_time = read_expiry_time(cx, clock).await;
         let horizon = expiry_time.map_or(Timestamp(0), |time| time.before(lifetime));
-        Ok(Self { now, horizon, latest: Some(view.latest_time(cx.now())) })
+        Ok(Self { now, agreed, horizon, latest: Some(view.latest_time(cx.now())) })
     }
 
     /// Whether a date is from a clock that was ahead, and has been corrected since.
@@ -251,7 +254,8 @@ fn advance_state(before: TrashState, view: &View, times: Times) -> TrashState {
     if !are_within(&released, &before.released) {
         // No undo reaches beyond the horizon, so it needs no release from before that.
         releases.retain(|it| it.at >= times.horizon);
-        releases.push(RangeRelease { at: times.now, lacked: before.released.clone() });
+        // A time that is too late would let an undo rely on this node after it has left.
+        releases.push(RangeRelease { at: times.agreed, lacked: before.released.clone() });
     }
     let is_unbroken = has_seen_each_start && !has_gained_ranges;
     // A node also counts as recovering after each start, until a peer has confirmed its database.

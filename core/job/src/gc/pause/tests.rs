@@ -63,6 +63,8 @@ fn boundary_is_stored_once_a_day_after_the_pause_has_begun() {
         (vec![doubt(0), behind(7), doubt(8)], Some(8)),
         (vec![doubt(0), Facts { is_catching_up: true, ..doubt(7) }, doubt(8)], Some(8)),
         (vec![doubt(365), doubt(1), doubt(2)], Some(2)),
+        (vec![doubt(0), doubt(365), doubt(0)], ALL_SPARED),
+        (vec![doubt(0), doubt(365), doubt(0), doubt(1)], Some(1)),
         (vec![following(0), following(1), following(9)], Some(1)),
         (vec![following(0), following(1), clear(2)], None),
         (vec![doubt(0), doubt(1), clear(2), clear(3)], None),
