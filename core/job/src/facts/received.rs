@@ -68,7 +68,11 @@ pub(crate) struct Received {
 impl Received {
     pub fn includes(self, row: &ObjectRow) -> bool {
         // A row has a date if its writer saw that the majority's clocks were far ahead.
-        row.stamp().wall().after(self.clock_lag).max(row.date.unwrap_or_default()) < self.until
+        self.includes_stamp(row.stamp()) && row.date.unwrap_or_default() < self.until
+    }
+
+    pub fn includes_stamp(self, stamp: Stamp) -> bool {
+        stamp.wall().after(self.clock_lag) < self.until
     }
 }
 

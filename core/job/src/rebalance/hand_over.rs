@@ -76,8 +76,7 @@ impl HandOver<'_> {
             // A time in the future would vouch for holders that lose rows until then.
             progress.began = self.cx.view().agreed_time(self.cx.now()).map(AgreedTime::date);
             if let Some(received) = self.received {
-                // No lag of clocks applies, because an earlier time would revive deleted objects.
-                Box::pin(super::returned_buckets::settle_buckets(self.cx, received.until)).await?;
+                Box::pin(super::returned_buckets::settle_buckets(self.cx, received)).await?;
             }
         }
         let tables = [&FULL_COPY_TABLES[..], &SHARDED_TABLES[..]].concat();

@@ -4,7 +4,7 @@
 //! skipped write quorum, that row may be a restored backup or the deletion of a lost object, and
 //! the bucket may be gone. The operator must learn of each such write that the holders never had.
 
-use mews_cluster::{effect::PeerError, node::control, task::Cx};
+use mews_cluster::effect::PeerError;
 use mews_store::{
     Rows, Stored, Table,
     table::{self, object::ObjectRow},
@@ -12,37 +12,14 @@ use mews_store::{
 
 use super::hand_over::HandOver;
 use crate::{
-    facts::{
-        offload_progress::{HandOverProgress, OffloadRow},
-        received::{Received, is_deleted_as_lost, read_received_time},
-    },
+    facts::{offload_progress::HandOverProgress, received::is_deleted_as_lost},
     returning::{
         decision::{Answer, decide_before_sending},
         evidence::{Evidence, HidingCause, Occasion},
         held_rows,
-        judge::Judge,
         visibility::{Fate, examine_rows},
     },
 };
-
-/// The value of [`HandOver::received`].
-pub(super) async fn find_received_time(
-    cx: &Cx,
-    judge: Judge,
-    progress: &OffloadRow,
-) -> Result<Option<Received>, PeerError> {
-    let view = cx.view();
-    let forced = view.ring.forced_version();
-    if !judge.has_skipped_quorum || progress.examined_for >= forced {
-        return Ok(None);
-    }
-    let lineage = cx.ask(control::ReadStatus).await.lineage;
-    let is_survivor = match lineage.layout(forced) {
-        Some(layout) => layout.storage.contains(&view.node),
-        None => view.has_role(),
-    };
-    if is_survivor { Ok(None) } else { read_received_time(cx, &lineage).await.map(Some) }
-}
 
 impl HandOver<'_> {
     /// Returns the rows that it has not held back. If too few holders answer, all rows wait.

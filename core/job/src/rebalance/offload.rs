@@ -27,7 +27,7 @@ use mews_store::{
     table::key::{self, RowRange},
 };
 
-use super::{hand_over::HandOver, hidden_writes::find_received_time};
+use super::hand_over::HandOver;
 use crate::{
     JobOutcome, OffloadProgress,
     facts::{
@@ -42,7 +42,11 @@ use crate::{
     gc::blocks::holders::release_page,
     outcome::wait_or_fail,
     pacing::{TimeSlice, rest_after_page},
-    returning::{evidence::Purpose, held_rows, judge::Judge},
+    returning::{
+        evidence::Purpose,
+        held_rows,
+        judge::{Judge, find_received_time},
+    },
     rows::{commit_local, commit_quorum},
 };
 

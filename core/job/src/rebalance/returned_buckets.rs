@@ -9,18 +9,13 @@ use mews_base::{
     id::{BucketId, Position},
     time::{Stamp, Timestamp},
 };
-use mews_cluster::{
-    effect::PeerError,
-    node::pace::WorkKind,
-    quorum::{self, FULL_COPY_PAGE},
-    task::Cx,
-};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx};
 use mews_domain::{bucket::name::build_new_name, pager::Pager};
 use mews_store::{
     Op, Rows, Table,
     table::{
         self,
-        access::{AccessKeyRow, AliasRow, BucketRow, Lww, is_internal_alias},
+        access::{AliasRow, BucketRow, Lww, is_internal_alias},
         key,
         merge::Row,
         object::{Content, ObjectRow},
@@ -28,30 +23,35 @@ use mews_store::{
 };
 
 use crate::{
+    facts::received::Received,
     pacing::rest_after_page,
-    returning::visibility::{read_at_holders, read_one},
+    returning::{
+        copies::{Copies, compare_page, page_through, read_live_bucket},
+        local_aliases::settle_local_aliases,
+        visibility::read_one,
+    },
     rows::{commit_local, get_row, remove_op},
 };
 
-/// Objects from before `received` were known to both sides.
-pub(super) async fn settle_buckets(cx: &Cx, received: Timestamp) -> Result<(), PeerError> {
+pub(super) async fn settle_buckets(cx: &Cx, received: Received) -> Result<(), PeerError> {
     // The buckets of a node with a role spread by anti-entropy.
     if cx.view().has_role() {
         return Ok(());
     }
     let mut buckets = page_through(cx, Table::Bucket);
-    while let Some(page) = compare_page::<BucketRow>(&mut buckets).await? {
+    while let Some(page) = compare_page::<BucketRow>(&mut buckets, |_| true).await? {
         for Copies { row_key, ours, theirs } in page {
             if let (Some(id), Some(theirs)) = (BucketId::from_slice(&row_key), theirs)
                 && ours.deleted
                 && !theirs.deleted
             {
-                limit_deletion(cx, id, &theirs, received).await?;
+                // No lag of clocks applies, because an earlier time would revive deleted objects.
+                limit_deletion(cx, id, &theirs, received.until).await?;
             }
         }
     }
     let mut aliases = page_through(cx, Table::Alias);
-    while let Some(page) = compare_page::<AliasRow>(&mut aliases).await? {
+    while let Some(page) = compare_page::<AliasRow>(&mut aliases, |_| true).await? {
         for Copies { row_key, ours, theirs } in page {
             if let (Ok(name), Some(theirs)) = (str::from_utf8(&row_key), theirs)
                 && ours != theirs
@@ -62,7 +62,7 @@ pub(super) async fn settle_buckets(cx: &Cx, received: Timestamp) -> Result<(), P
         }
     }
     let mut buckets = page_through(cx, Table::Bucket);
-    while let Some(page) = compare_page::<BucketRow>(&mut buckets).await? {
+    while let Some(page) = compare_page::<BucketRow>(&mut buckets, |_| true).await? {
         for Copies { row_key, ours, theirs } in page {
             let row = theirs.into_iter().fold(ours.clone(), Row::merge);
             let Some(id) = BucketId::from_slice(&row_key) else { continue };
@@ -76,37 +76,7 @@ pub(super) async fn settle_buckets(cx: &Cx, received: Timestamp) -> Result<(), P
             replace_lost_names(cx, id, row).await?;
         }
     }
-    let mut keys = page_through(cx, Table::AccessKey);
-    while let Some(page) = compare_page::<AccessKeyRow>(&mut keys).await? {
-        for copies in page {
-            yield_local_names(cx, copies, received).await?;
-        }
-    }
-    Ok(())
-}
-
-/// A row of this node, and that of the holders.
-struct Copies<R> {
-    row_key: Vec<u8>,
-    ours: R,
-    theirs: Option<R>,
-}
-
-fn page_through(cx: &Cx, table: Table) -> Pager<'_> {
-    Pager::local(cx, table, key::ALL).limit_at_most(FULL_COPY_PAGE)
-}
-
-/// Leaves out rows that do not decode, because the hand-over reports them.
-async fn compare_page<R: Row>(pager: &mut Pager<'_>) -> Result<Option<Vec<Copies<R>>>, PeerError> {
-    let Some(rows) = pager.next_page().await? else { return Ok(None) };
-    let keys = rows.iter().map(|(row_key, _)| row_key.clone()).collect();
-    let mut theirs = read_at_holders::<R>(pager.cx, keys).await?;
-    rest_after_page(pager, WorkKind::Maintenance).await;
-    let page = rows.into_iter().filter_map(|(row_key, value)| {
-        let ours = table::decode(R::TABLE, &value).ok()?;
-        Some(Copies { theirs: theirs.remove(&row_key), row_key, ours })
-    });
-    Ok(Some(page.collect()))
+    settle_local_aliases(cx, received).await
 }
 
 /// If the holders have new objects in a bucket that only this node has deleted, replaces that
@@ -212,55 +182,6 @@ async fn yield_name(
         }
     }
     commit_local(cx, vec![Op::merge(name, &alias)]).await
-}
-
-/// The bucket as it will be after the hand-over, unless either side has deleted it.
-async fn read_live_bucket(cx: &Cx, id: BucketId) -> Result<Option<BucketRow>, PeerError> {
-    let ours = get_row::<BucketRow>(cx, Table::Bucket, &id.0).await?;
-    let theirs = read_one::<BucketRow>(cx, &id.0).await?;
-    Ok(ours.into_iter().chain(theirs).reduce(Row::merge).filter(|it| !it.deleted))
-}
-
-/// Settles each local alias of an access key that the two sides have given to different buckets.
-/// As with a global name, the holders' bucket keeps it, and this side's bucket gets a new one.
-async fn yield_local_names(
-    cx: &Cx,
-    Copies { row_key, ours, theirs }: Copies<AccessKeyRow>,
-    received: Timestamp,
-) -> Result<(), PeerError> {
-    let Some(theirs) = theirs else { return Ok(()) };
-    let mut key = ours.clone().merge(theirs.clone());
-    let mut has_changed = false;
-    for (name, our_alias) in &ours.aliases {
-        let Some(their_alias) = theirs.aliases.get(name) else { continue };
-        let (Some(our_id), Some(their_id)) = (our_alias.value, their_alias.value) else { continue };
-        // Both sides knew an older alias, so one of them has replaced it on purpose.
-        let was_known = our_alias.at.min(their_alias.at).wall() < received;
-        if our_id == their_id || was_known || key.deleted {
-            continue;
-        }
-        let at = Stamp(our_alias.at.max(their_alias.at).0.saturating_add(1));
-        let owner = read_live_bucket(cx, their_id).await?.map_or(our_id, |_| their_id);
-        key.aliases.insert(name.clone(), Lww { at, value: Some(owner) });
-        has_changed = true;
-        let new_name = build_new_name(name, our_id);
-        // Another returning node may have added the new name, and the operator may have removed it.
-        if owner != our_id
-            && !key.aliases.contains_key(&new_name)
-            && read_live_bucket(cx, our_id).await?.is_some()
-        {
-            log::warn!(
-                "another bucket has taken the local alias {name} of the access key {} while this \
-                 node was away; its own bucket is now called {new_name}",
-                String::from_utf8_lossy(&row_key)
-            );
-            key.aliases.insert(new_name, Lww { at, value: Some(our_id) });
-        }
-    }
-    if has_changed {
-        commit_local(cx, vec![Op::merge(row_key, &key)]).await?;
-    }
-    Ok(())
 }
 
 /// Gives a bucket a new name for each one that no longer leads to it.

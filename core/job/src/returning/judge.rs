@@ -21,6 +21,7 @@ use mews_base::{
 };
 use mews_cluster::{
     effect::PeerError,
+    node::control,
     task::Cx,
     view::{Consistency, View},
 };
@@ -34,7 +35,10 @@ use mews_store::{
 };
 
 use super::{origin, witness};
-use crate::facts::offload_progress::read_clean_version;
+use crate::facts::{
+    offload_progress::{OffloadRow, read_clean_version},
+    received::{Received, read_received_time},
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -155,6 +159,26 @@ impl Judge {
             Verdict::InDoubt
         }
     }
+}
+
+/// The writes that both sides had, if this node returns after a skipped write quorum and has yet to
+/// look for those that the survivors would hide.
+pub(crate) async fn find_received_time(
+    cx: &Cx,
+    judge: Judge,
+    progress: &OffloadRow,
+) -> Result<Option<Received>, PeerError> {
+    let view = cx.view();
+    let forced = view.ring.forced_version();
+    if !judge.has_skipped_quorum || progress.examined_for >= forced {
+        return Ok(None);
+    }
+    let lineage = cx.ask(control::ReadStatus).await.lineage;
+    let is_survivor = match lineage.layout(forced) {
+        Some(layout) => layout.storage.contains(&view.node),
+        None => view.has_role(),
+    };
+    if is_survivor { Ok(None) } else { read_received_time(cx, &lineage).await.map(Some) }
 }
 
 /// Whether no tombstone of a row that was written at this time can have been collected yet.

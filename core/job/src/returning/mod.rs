@@ -5,10 +5,12 @@
 //! collect the `evidence`, among it the verdict of the `judge`. The table in `decision` turns that
 //! into an answer, which the pass then carries out.
 
+pub(crate) mod copies;
 pub(crate) mod decision;
 pub(crate) mod evidence;
 pub mod held_rows;
 pub(crate) mod judge;
+pub(crate) mod local_aliases;
 pub(crate) mod old_drops;
 pub(crate) mod origin;
 pub(crate) mod pending_row;

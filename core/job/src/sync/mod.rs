@@ -46,10 +46,15 @@ use positions::FIRST_WINDOW;
 
 use crate::{
     Job, JobOutcome,
-    facts::{catch_up, recheck::LAST_RECOVERY_ROW},
-    outcome::wait_or_fail,
+    facts::{catch_up, offload_progress::load_progress, recheck::LAST_RECOVERY_ROW},
+    outcome::{judge_error, wait_or_fail},
     pacing::yield_to_requests,
-    returning::{old_drops, origin, witness::EndedSync},
+    returning::{
+        judge::{Judge, find_received_time},
+        local_aliases::settle_local_aliases,
+        old_drops, origin,
+        witness::EndedSync,
+    },
 };
 
 /// Partitions whose fingerprints are requested at a time: with seven tables, a question of some 5
@@ -74,6 +79,12 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     origin::record_cluster(cx).await?;
     if view.must_forget_drops {
         Box::pin(old_drops::forget_all(cx)).await?;
+    }
+    if !view.has_role()
+        && let Err(error) = Box::pin(protect_local_aliases(cx)).await
+    {
+        log::info!("sync: cannot compare local aliases yet: {error}");
+        return Ok(judge_error(cx, &error).await);
     }
     let round = catch_up::Step::begin_sync(cx).await?;
     let mut run = SyncRun::new(cx);
@@ -114,6 +125,15 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     } else {
         JobOutcome::Synced { version }
     })
+}
+
+/// Keeps the rows that a returning node is about to fetch from replacing its own local aliases.
+async fn protect_local_aliases(cx: &Cx) -> Result<(), PeerError> {
+    let (judge, progress) = (Judge::load(cx).await?, load_progress(cx).await?);
+    match find_received_time(cx, judge, &progress).await? {
+        Some(received) => settle_local_aliases(cx, received).await,
+        None => Ok(()),
+    }
 }
 
 async fn judge_incomplete_run(cx: &Cx, has_reachable_peer_failed: bool) -> JobOutcome {

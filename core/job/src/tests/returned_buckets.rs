@@ -54,69 +54,121 @@ fn read_key(disaster: &Disaster, at: usize) -> (Vec<u8>, AccessKeyRow) {
     (id.to_vec(), table::decode(Table::AccessKey, value).unwrap())
 }
 
-/// Makes `photos` a local alias of the bucket with this global name, on these nodes.
-fn set_local_alias(disaster: &mut Disaster, nodes: &[usize], bucket: &str) -> BucketId {
-    let (_, id) = list_names(disaster).into_iter().find(|(name, _)| name == bucket).unwrap();
+fn find_bucket(disaster: &Disaster, name: &str) -> BucketId {
+    list_names(disaster).into_iter().find(|(used, _)| used == name).unwrap().1
+}
+
+/// Sets or removes the local alias `photos` on these nodes.
+fn set_local_alias(disaster: &mut Disaster, nodes: &[usize], value: Option<BucketId>) {
     disaster.cluster.elapse(Duration::from_secs(1));
-    let alias = Lww { at: Stamp::from_wall(disaster.cluster.now.wall), value: Some(id) };
+    let alias = Lww { at: Stamp::from_wall(disaster.cluster.now.wall), value };
     for at in nodes.iter().copied() {
         let (key_id, mut key) = read_key(disaster, at);
         key.aliases.insert("photos".to_owned(), alias.clone());
         disaster.cluster.hosts[at].apply_ops(vec![Op::merge(key_id, &key)]);
     }
-    id
 }
 
-fn list_local_names(disaster: &Disaster) -> Vec<(String, BucketId)> {
+/// Returns the IDs of two buckets. All nodes know the alias `photos` of a third one.
+fn lose_two_nodes() -> (Disaster, BucketId, BucketId) {
+    let mut disaster = Disaster::new();
+    disaster.put("/ours", "");
+    disaster.put("/theirs", "");
+    let [known, ours, theirs] = ["bucket", "ours", "theirs"].map(|it| find_bucket(&disaster, it));
+    set_local_alias(&mut disaster, &[0, 1, 2], Some(known));
+    disaster.observe(2);
+    disaster.stop_survivor();
+    disaster.continue_alone();
+    (disaster, ours, theirs)
+}
+
+/// Returns the survivor's local aliases. As on a real node, a sync precedes each hand-over.
+fn return_lost_nodes(disaster: &mut Disaster) -> Vec<(String, BucketId)> {
+    disaster.cluster.set_down(&[]);
+    for at in LOST {
+        for _ in 0..2 {
+            assert_matches!(disaster.cluster.run(at, Job::Sync), JobOutcome::Synced { .. });
+        }
+        disaster.hand_over(at);
+    }
     let aliases = read_key(disaster, SURVIVOR).1.aliases.into_iter();
     aliases.filter_map(|(name, alias)| Some((name, alias.value?))).collect()
+}
+
+fn keep_name(id: BucketId) -> (String, BucketId) {
+    ("photos".to_owned(), id)
+}
+
+fn rename(id: BucketId) -> (String, BucketId) {
+    (format!("photos-{:.8}", id.to_string()), id)
 }
 
 #[test]
 fn a_bucket_whose_local_alias_the_holders_use_gets_a_new_one() {
     for is_later in [false, true] {
-        let mut disaster = Disaster::new();
-        disaster.put("/scans", "");
-        disaster.observe(2);
-        disaster.stop_survivor();
-        let ours = set_local_alias(&mut disaster, &LOST, "scans");
-        disaster.continue_alone();
-        let theirs = set_local_alias(&mut disaster, &[SURVIVOR], "bucket");
+        let (mut disaster, ours, theirs) = lose_two_nodes();
+        set_local_alias(&mut disaster, &LOST, Some(ours));
+        set_local_alias(&mut disaster, &[SURVIVOR], Some(theirs));
         if is_later {
-            set_local_alias(&mut disaster, &LOST, "scans");
+            set_local_alias(&mut disaster, &LOST, Some(ours));
         }
-        LOST.into_iter().for_each(|at| disaster.hand_over(at));
-        let new_name = format!("photos-{:.8}", ours.to_string());
-        assert_eq!(list_local_names(&disaster), [("photos".to_owned(), theirs), (new_name, ours)]);
+        assert_eq!(return_lost_nodes(&mut disaster), [keep_name(theirs), rename(ours)]);
     }
 }
 
 #[test]
-fn a_local_alias_does_not_yield_to_a_deleted_bucket() {
-    let mut disaster = Disaster::new();
-    disaster.put("/scans", "");
-    disaster.observe(2);
-    disaster.stop_survivor();
-    let ours = set_local_alias(&mut disaster, &LOST, "scans");
-    disaster.continue_alone();
-    set_local_alias(&mut disaster, &[SURVIVOR], "bucket");
-    disaster.delete("/bucket");
-    LOST.into_iter().for_each(|at| disaster.hand_over(at));
-    assert_eq!(list_local_names(&disaster), [("photos".to_owned(), ours)]);
+fn a_local_alias_that_the_holders_set_after_the_sync_also_renames_the_bucket() {
+    let (mut disaster, ours, theirs) = lose_two_nodes();
+    set_local_alias(&mut disaster, &LOST, Some(ours));
+    disaster.cluster.set_down(&[]);
+    disaster.cluster.run(0, Job::Sync);
+    set_local_alias(&mut disaster, &[SURVIVOR], Some(theirs));
+    disaster.hand_over(0);
+    assert_eq!(read_key(&disaster, SURVIVOR).1.local_aliases(ours).count(), 1);
 }
 
 #[test]
-fn a_local_alias_that_one_side_has_moved_on_purpose_gets_no_second_name() {
+fn a_sync_fetches_no_key_until_it_has_compared_the_local_aliases() {
+    let (mut disaster, ours, theirs) = lose_two_nodes();
+    set_local_alias(&mut disaster, &LOST, Some(ours));
+    set_local_alias(&mut disaster, &[SURVIVOR], Some(theirs));
+    let mut first_call = Some(Delivery::Unreachable);
+    disaster.cluster.set_network(move |_| first_call.take().unwrap_or(Delivery::Answered));
+    assert_eq!(disaster.cluster.run(0, Job::Sync), JobOutcome::Failed);
+    assert_eq!(return_lost_nodes(&mut disaster), [keep_name(theirs), rename(ours)]);
+}
+
+#[test]
+fn a_later_removal_of_a_local_alias_leaves_a_name_to_the_bucket_of_the_other_side() {
+    let (mut disaster, _, theirs) = lose_two_nodes();
+    set_local_alias(&mut disaster, &[SURVIVOR], Some(theirs));
+    set_local_alias(&mut disaster, &LOST, None);
+    assert_eq!(return_lost_nodes(&mut disaster), [keep_name(theirs)]);
+
+    let (mut disaster, ours, _) = lose_two_nodes();
+    set_local_alias(&mut disaster, &LOST, Some(ours));
+    set_local_alias(&mut disaster, &[SURVIVOR], None);
+    assert_eq!(return_lost_nodes(&mut disaster), [rename(ours)]);
+}
+
+#[test]
+fn a_local_alias_does_not_yield_to_a_deleted_bucket() {
+    let (mut disaster, ours, theirs) = lose_two_nodes();
+    set_local_alias(&mut disaster, &LOST, Some(ours));
+    set_local_alias(&mut disaster, &[SURVIVOR], Some(theirs));
+    disaster.delete("/theirs");
+    assert_eq!(return_lost_nodes(&mut disaster), [keep_name(ours)]);
+}
+
+#[test]
+fn a_local_alias_that_only_one_side_has_changed_gets_no_second_name() {
     for nodes in [&LOST[..], &[SURVIVOR]] {
-        let mut disaster = Disaster::new();
-        disaster.put("/scans", "");
-        set_local_alias(&mut disaster, &[0, 1, 2], "bucket");
-        disaster.observe(2);
-        disaster.stop_survivor();
-        disaster.continue_alone();
-        let id = set_local_alias(&mut disaster, nodes, "scans");
-        LOST.into_iter().for_each(|at| disaster.hand_over(at));
-        assert_eq!(list_local_names(&disaster), [("photos".to_owned(), id)]);
+        for is_removed in [false, true] {
+            let (mut disaster, id, _) = lose_two_nodes();
+            let value = (!is_removed).then_some(id);
+            set_local_alias(&mut disaster, nodes, value);
+            assert_eq!(return_lost_nodes(&mut disaster), Vec::from_iter(value.map(keep_name)));
+        }
     }
 }
 

@@ -1,0 +1,100 @@
+//! Settles the local aliases that a returning node and the present holders have both changed.
+//!
+//! The later of two changes wins a merge, which would leave a bucket without its name. As with a
+//! global name, the holders' choice stays, and this side's bucket gets a new name. Only the row of
+//! the access key records a local alias, so a merge also erases each trace of the conflict. This
+//! step therefore precedes both the sync, which fetches the holders' rows, and the hand-over.
+//!
+//! It changes only local rows and can be repeated. Its stamps derive from the rows, so that several
+//! returning nodes agree.
+
+use mews_base::{id::BucketId, time::Stamp};
+use mews_cluster::{effect::PeerError, task::Cx};
+use mews_domain::bucket::name::build_new_name;
+use mews_store::{
+    Op, Table,
+    table::{
+        access::{AccessKeyRow, Lww},
+        merge::Row,
+    },
+};
+
+use super::copies::{Copies, compare_page, page_through, read_live_bucket};
+use crate::{facts::received::Received, rows::commit_local};
+
+type LocalAlias = Lww<Option<BucketId>>;
+
+/// Needs a read quorum of the holders only if this node has local aliases.
+pub(crate) async fn settle_local_aliases(cx: &Cx, received: Received) -> Result<(), PeerError> {
+    let has_aliases = |key: &AccessKeyRow| !key.deleted && !key.aliases.is_empty();
+    let mut keys = page_through(cx, Table::AccessKey);
+    while let Some(page) = compare_page(&mut keys, has_aliases).await? {
+        for Copies { row_key, ours, theirs } in page {
+            let Some(theirs) = theirs.filter(has_aliases) else { continue };
+            let merged = ours.clone().merge(theirs.clone());
+            let mut key = merged.clone();
+            for (name, our_alias) in &ours.aliases {
+                if let Some(their_alias) = theirs.aliases.get(name)
+                    && is_conflict(our_alias, their_alias, received)
+                {
+                    yield_alias(cx, &mut key, name, our_alias, their_alias).await?;
+                }
+            }
+            if key != merged {
+                commit_local(cx, vec![Op::merge(row_key, &key)]).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn is_conflict(ours: &LocalAlias, theirs: &LocalAlias, received: Received) -> bool {
+    // If both sides knew the older change, one of them has replaced it on purpose.
+    let was_known = received.includes_stamp(ours.at.min(theirs.at));
+    // No bucket of the holders loses a name that they have removed.
+    let is_free = theirs.value.is_none() && theirs.at < ours.at;
+    ours.value != theirs.value && !was_known && !is_free
+}
+
+async fn yield_alias(
+    cx: &Cx,
+    key: &mut AccessKeyRow,
+    name: &str,
+    ours: &LocalAlias,
+    theirs: &LocalAlias,
+) -> Result<(), PeerError> {
+    let at = Stamp(ours.at.max(theirs.at).0.saturating_add(1));
+    if let Some(id) = theirs.value
+        && read_live_bucket(cx, id).await?.is_none()
+    {
+        key.aliases.insert(name.to_owned(), Lww { at, value: ours.value });
+        return Ok(());
+    }
+    key.aliases.insert(name.to_owned(), Lww { at, value: theirs.value });
+    if let Some(id) = ours.value
+        && read_live_bucket(cx, id).await?.is_some()
+    {
+        add_new_name(key, name, id, at);
+    }
+    Ok(())
+}
+
+fn add_new_name(key: &mut AccessKeyRow, name: &str, id: BucketId, at: Stamp) {
+    let new_name = build_new_name(name, id);
+    let key_name = &key.name.value;
+    match key.aliases.get(&new_name).map(|alias| alias.value) {
+        None => {
+            log::warn!(
+                "the local alias {name} of the access key {key_name:?} has changed while this node \
+                 was away; its own bucket is now called {new_name}"
+            );
+            key.aliases.insert(new_name, Lww { at, value: Some(id) });
+        }
+        Some(Some(other)) if other != id => log::error!(
+            "the access key {key_name:?} cannot call the bucket {id} {name} or {new_name} any \
+             more; give it a name with `mews bucket alias`"
+        ),
+        // Another returning node has added the new name, and the operator may have removed it.
+        Some(_) => {}
+    }
+}
