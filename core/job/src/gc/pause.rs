@@ -258,13 +258,15 @@ impl PauseRow {
     fn place_boundary(&mut self, now: Timestamp, facts: &Facts) {
         let paused_at = self.paused_at.filter(|at| !at.is_ahead_of(now)).unwrap_or(now);
         self.paused_at = Some(paused_at);
-        // Clocks that have jumped ahead may have cut the first day short.
-        self.boundary.take_if(|boundary| boundary.time.is_ahead_of(now));
         // Place the boundary only once the queue has worked through the first day. A node that was
         // off carries out that day's deletions late, and they must be spared too.
         let reached = facts.first_due.map_or(now, |due| due.min(now));
         if reached >= paused_at.after(BEFORE_BOUNDARY) && !facts.is_catching_up {
             self.boundary.get_or_insert(Boundary { epoch: facts.epoch, time: now });
+        } else if let Some(early) = self.boundary.as_mut().filter(|it| it.time.is_ahead_of(now)) {
+            // Clocks that jumped ahead have cut the first day short, so spare the rest of it. The
+            // wrong time stays, because the deletions during the jump have such dates too.
+            early.epoch = early.epoch.max(facts.epoch);
         }
     }
 

@@ -26,7 +26,7 @@ use crate::{
     facts::received::Received,
     pacing::rest_after_page,
     returning::{
-        copies::{Copies, compare_page, page_through, read_live_bucket},
+        copies::{Copies, compare_page, page_through},
         local_aliases::settle_local_aliases,
         visibility::read_one,
     },
@@ -176,8 +176,10 @@ async fn yield_name(
     if let Some(id) = owner
         && alias.bucket.value != owner
     {
-        let bucket = read_live_bucket(cx, id).await?;
-        if bucket.is_some_and(|it| it.global_aliases().any(|used| used == name)) {
+        let ours = get_row::<BucketRow>(cx, Table::Bucket, &id.0).await?;
+        let theirs = read_one::<BucketRow>(cx, &id.0).await?;
+        let bucket = ours.into_iter().chain(theirs).reduce(Row::merge);
+        if bucket.is_some_and(|it| !it.deleted && it.global_aliases().any(|used| used == name)) {
             alias.bucket = Lww { at: Stamp(alias.bucket.at.0.saturating_add(1)), value: owner };
         }
     }

@@ -1,15 +1,14 @@
 //! Compares a returning node's rows of the full-copy tables with those of the present holders.
 
-use mews_base::id::BucketId;
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum::FULL_COPY_PAGE, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
     Table,
-    table::{self, access::BucketRow, key, merge::Row},
+    table::{self, key, merge::Row},
 };
 
-use super::visibility::{read_at_holders, read_one};
-use crate::{pacing::rest_after_page, rows::get_row};
+use super::visibility::read_at_holders;
+use crate::pacing::rest_after_page;
 
 /// A row of this node, and that of the holders.
 pub(crate) struct Copies<R> {
@@ -38,14 +37,4 @@ pub(crate) async fn compare_page<R: Row>(
     rest_after_page(pager, WorkKind::Maintenance).await;
     let add_theirs = |(row_key, ours)| Copies { theirs: theirs.remove(&row_key), row_key, ours };
     Ok(Some(rows.into_iter().map(add_theirs).collect()))
-}
-
-/// The bucket as it will be after the hand-over, unless either side has deleted it.
-pub(crate) async fn read_live_bucket(
-    cx: &Cx,
-    id: BucketId,
-) -> Result<Option<BucketRow>, PeerError> {
-    let ours = get_row::<BucketRow>(cx, Table::Bucket, &id.0).await?;
-    let theirs = read_one::<BucketRow>(cx, &id.0).await?;
-    Ok(ours.into_iter().chain(theirs).reduce(Row::merge).filter(|it| !it.deleted))
 }

@@ -12,15 +12,21 @@ use mews_base::{id::BucketId, time::Stamp};
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::bucket::name::build_new_name;
 use mews_store::{
-    Op, Table,
+    Op, StoreError, Table,
     table::{
-        access::{AccessKeyRow, Lww},
+        access::{AccessKeyRow, BucketRow, Lww},
         merge::Row,
     },
 };
 
-use super::copies::{Copies, compare_page, page_through, read_live_bucket};
-use crate::{facts::received::Received, rows::commit_local};
+use super::{
+    copies::{Copies, compare_page, page_through},
+    visibility::read_one,
+};
+use crate::{
+    facts::received::Received,
+    rows::{commit_local, get_row},
+};
 
 type LocalAlias = Lww<Option<BucketId>>;
 
@@ -50,10 +56,7 @@ pub(crate) async fn settle_local_aliases(cx: &Cx, received: Received) -> Result<
 
 fn is_conflict(ours: &LocalAlias, theirs: &LocalAlias, received: Received) -> bool {
     // If both sides knew the older change, one of them has replaced it on purpose.
-    let was_known = received.includes_stamp(ours.at.min(theirs.at));
-    // No bucket of the holders loses a name that they have removed.
-    let is_free = theirs.value.is_none() && theirs.at < ours.at;
-    ours.value != theirs.value && !was_known && !is_free
+    ours.value != theirs.value && !received.includes_stamp(ours.at.min(theirs.at))
 }
 
 async fn yield_alias(
@@ -63,20 +66,28 @@ async fn yield_alias(
     ours: &LocalAlias,
     theirs: &LocalAlias,
 ) -> Result<(), PeerError> {
-    let at = Stamp(ours.at.max(theirs.at).0.saturating_add(1));
-    if let Some(id) = theirs.value
-        && read_live_bucket(cx, id).await?.is_none()
-    {
-        key.aliases.insert(name.to_owned(), Lww { at, value: ours.value });
+    if theirs.at < ours.at && find_named_bucket(cx, theirs).await?.is_none() {
+        // This side wins the merge, and no bucket of the holders loses the name.
         return Ok(());
     }
+    let at = Stamp(ours.at.max(theirs.at).0.saturating_add(1));
     key.aliases.insert(name.to_owned(), Lww { at, value: theirs.value });
-    if let Some(id) = ours.value
-        && read_live_bucket(cx, id).await?.is_some()
-    {
+    if let Some(id) = find_named_bucket(cx, ours).await? {
         add_new_name(key, name, id, at);
     }
     Ok(())
+}
+
+/// The bucket of an alias, unless either side has deleted it. A damaged row proves no deletion. It
+/// is no error either, because its repair waits for the sync that this step precedes.
+async fn find_named_bucket(cx: &Cx, alias: &LocalAlias) -> Result<Option<BucketId>, PeerError> {
+    let Some(id) = alias.value else { return Ok(None) };
+    let ours = match get_row::<BucketRow>(cx, Table::Bucket, &id.0).await {
+        Err(PeerError::Store(StoreError::Damaged { .. })) => None,
+        row => row?,
+    };
+    let theirs = read_one::<BucketRow>(cx, &id.0).await?;
+    Ok(Some(id).filter(|_| !ours.iter().chain(&theirs).any(|row| row.deleted)))
 }
 
 fn add_new_name(key: &mut AccessKeyRow, name: &str, id: BucketId, at: Stamp) {

@@ -152,12 +152,30 @@ fn a_later_removal_of_a_local_alias_leaves_a_name_to_the_bucket_of_the_other_sid
 }
 
 #[test]
-fn a_local_alias_does_not_yield_to_a_deleted_bucket() {
+fn only_a_later_local_alias_replaces_that_of_a_deleted_bucket() {
+    for is_later in [false, true] {
+        let (mut disaster, ours, theirs) = lose_two_nodes();
+        set_local_alias(&mut disaster, &LOST, Some(ours));
+        set_local_alias(&mut disaster, &[SURVIVOR], Some(theirs));
+        disaster.delete("/theirs");
+        let mut expected = vec![keep_name(theirs), rename(ours)];
+        if is_later {
+            set_local_alias(&mut disaster, &LOST, Some(ours));
+            expected = vec![keep_name(ours)];
+        }
+        assert_eq!(return_lost_nodes(&mut disaster), expected);
+    }
+}
+
+#[test]
+fn a_damaged_bucket_row_keeps_neither_the_sync_nor_the_new_local_alias_waiting() {
     let (mut disaster, ours, theirs) = lose_two_nodes();
     set_local_alias(&mut disaster, &LOST, Some(ours));
     set_local_alias(&mut disaster, &[SURVIVOR], Some(theirs));
-    disaster.delete("/theirs");
-    assert_eq!(return_lost_nodes(&mut disaster), [keep_name(ours)]);
+    super::damaged_rows::damage_table(&mut disaster.cluster.hosts[0], Table::Bucket);
+    disaster.cluster.set_down(&[]);
+    assert_matches!(disaster.cluster.run(0, Job::Sync), JobOutcome::Synced { .. });
+    assert_eq!(read_key(&disaster, 0).1.local_aliases(ours).count(), 1);
 }
 
 #[test]

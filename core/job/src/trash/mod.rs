@@ -17,7 +17,7 @@ use mews_cluster::{
     effect::PeerError,
     node::{control, pace::WorkKind},
     task::Cx,
-    view::{AgreedTime, LatestTime, View},
+    view::{LatestTime, View},
 };
 use mews_domain::{
     clock::{ClockState, assess_clock},
@@ -86,8 +86,8 @@ async fn read_switch(cx: &Cx) -> Result<Option<(TrashSwitch, u64)>, PeerError> {
 #[derive(Clone, Copy)]
 struct Times {
     now: Timestamp,
-    /// The time of most storage nodes, or of this one if that is earlier. 0 if none is agreed.
-    agreed: Timestamp,
+    /// Whether the clocks of most storage nodes show that `now` is much too late.
+    is_ahead: bool,
     /// Earlier dates have expired. It is 0 without an agreed time, and while data is in doubt.
     horizon: Timestamp,
     /// `None` if this node's clock is behind.
@@ -98,14 +98,14 @@ impl Times {
     async fn read(cx: &Cx, lifetime: Duration) -> Result<Self, PeerError> {
         let view = cx.view();
         let now = view.corrected_time(cx.now()).date();
-        let agreed = view.agreed_time(cx.now()).map_or(Timestamp(0), AgreedTime::date);
+        let is_ahead = view.is_clock_ahead(cx.now());
         let clock = assess_clock(cx).await?;
         if let ClockState::Behind(known) = clock {
-            return Ok(Self { now: now.max(known), agreed, horizon: Timestamp(0), latest: None });
+            return Ok(Self { now: now.max(known), is_ahead, horizon: Timestamp(0), latest: None });
         }
         let expiry_time = read_expiry_time(cx, clock).await;
         let horizon = expiry_time.map_or(Timestamp(0), |time| time.before(lifetime));
-        Ok(Self { now, agreed, horizon, latest: Some(view.latest_time(cx.now())) })
+        Ok(Self { now, is_ahead, horizon, latest: Some(view.latest_time(cx.now())) })
     }
 
     /// Whether a date is from a clock that was ahead, and has been corrected since.
@@ -247,15 +247,16 @@ fn advance_state(before: TrashState, view: &View, times: Times) -> TrashState {
     let has_seen_each_start = (before.boot..=before.boot + 1).contains(&view.boot);
     let has_gained_ranges = !are_within(&before.released, &released);
     let mut releases = before.releases.clone();
+    // A release that a fast clock dates gets the time 0, now or when that comes to light.
+    // Otherwise, an undo would rely on this node for a time after it has left.
     for release in releases.iter_mut().filter(|it| times.is_misdated(it.at)) {
-        // Its true time is unknown, so an undo must not rely on this node for those ranges.
         release.at = Timestamp(0);
     }
     if !are_within(&released, &before.released) {
         // No undo reaches beyond the horizon, so it needs no release from before that.
         releases.retain(|it| it.at >= times.horizon);
-        // A time that is too late would let an undo rely on this node after it has left.
-        releases.push(RangeRelease { at: times.agreed, lacked: before.released.clone() });
+        let at = if times.is_ahead { Timestamp(0) } else { times.now };
+        releases.push(RangeRelease { at, lacked: before.released.clone() });
     }
     let is_unbroken = has_seen_each_start && !has_gained_ranges;
     // A node also counts as recovering after each start, until a peer has confirmed its database.

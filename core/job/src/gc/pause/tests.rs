@@ -63,14 +63,21 @@ fn boundary_is_stored_once_a_day_after_the_pause_has_begun() {
         (vec![doubt(0), behind(7), doubt(8)], Some(8)),
         (vec![doubt(0), Facts { is_catching_up: true, ..doubt(7) }, doubt(8)], Some(8)),
         (vec![doubt(365), doubt(1), doubt(2)], Some(2)),
-        (vec![doubt(0), doubt(365), doubt(0)], ALL_SPARED),
-        (vec![doubt(0), doubt(365), doubt(0), doubt(1)], Some(1)),
         (vec![following(0), following(1), following(9)], Some(1)),
         (vec![following(0), following(1), clear(2)], None),
         (vec![doubt(0), doubt(1), clear(2), clear(3)], None),
     ] {
         assert_eq!(find_boundary_day(&reviews), expected, "{reviews:?}");
     }
+}
+
+#[test]
+fn jump_of_the_clocks_does_not_shorten_the_spared_first_day() {
+    let mut row = PauseRow::default();
+    for (epoch, number) in (0..).zip([0, 365, 0, 1, 2]) {
+        row.advance(&Facts { epoch, ..doubt(number) });
+    }
+    assert_eq!(row.find_boundary(), Some(Boundary { epoch: 2, time: day(365) }));
 }
 
 #[test]
