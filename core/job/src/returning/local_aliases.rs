@@ -87,7 +87,8 @@ async fn find_named_bucket(cx: &Cx, alias: &LocalAlias) -> Result<Option<BucketI
         row => row?,
     };
     let theirs = read_one::<BucketRow>(cx, &id.0).await?;
-    Ok(Some(id).filter(|_| !ours.iter().chain(&theirs).any(|row| row.deleted)))
+    let is_deleted = ours.iter().chain(&theirs).any(|row| row.deleted);
+    Ok((!is_deleted).then_some(id))
 }
 
 fn add_new_name(key: &mut AccessKeyRow, name: &str, id: BucketId, at: Stamp) {
