@@ -404,6 +404,25 @@ fn survivor_deletes_no_file_before_it_has_restored_its_references() {
     }
 }
 
+/// A node that was declared lost may return with the only row that names the block.
+#[test]
+fn trash_of_a_survivor_keeps_a_released_file_that_none_of_its_rows_names() {
+    for has_undo in [true, false] {
+        let (mut cluster, _) = with_former_holder(Some(BlockRefRow::Live { owner: None }));
+        cluster.hosts[0].view_mut().config.tuning.daily_snapshot = has_undo;
+        cluster.run(0, Job::Trash);
+        assert_eq!(cluster.run(1, Job::Fetch), JobOutcome::Done);
+        assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+        cluster.set_layouts(&[&build_layout(3, 3, |_| vec![0])], 3);
+        let view = cluster.hosts[0].view_mut();
+        view.ring = view.ring.clone().with_forced(3);
+        super::repair::finish_repairs(&mut cluster, 0);
+        cluster.elapse(PAST_ALL_DELAYS);
+        cluster.run_to_end(0, Job::Queue);
+        assert_eq!(cluster.hosts[0].is_block_intact(test_block(1).hash()), has_undo);
+    }
+}
+
 #[test]
 fn released_file_stays_while_its_node_takes_the_partition_back_from_a_dead_holder() {
     let (mut cluster, _) = with_former_holder(Some(BlockRefRow::Live { owner: None }));
