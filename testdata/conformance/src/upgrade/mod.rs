@@ -114,5 +114,5 @@ fn the_table_of_releases_has_their_commits_formats_and_levels() {
         assert_eq!(release.level, Level(level));
         check_row(&format!("`{}`", release.commit), release.format, release.level);
     }
-    check_row("not released yet", Format::CURRENT, Level::CURRENT);
+    check_row("`d8515fa`", Format::CURRENT, Level::CURRENT);
 }
