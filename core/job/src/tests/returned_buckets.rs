@@ -95,11 +95,11 @@ fn return_lost_nodes(disaster: &mut Disaster) -> Vec<(String, BucketId)> {
     aliases.filter_map(|(name, alias)| Some((name, alias.value?))).collect()
 }
 
-fn keep_name(id: BucketId) -> (String, BucketId) {
+fn build_kept_alias(id: BucketId) -> (String, BucketId) {
     ("photos".to_owned(), id)
 }
 
-fn rename(id: BucketId) -> (String, BucketId) {
+fn build_renamed_alias(id: BucketId) -> (String, BucketId) {
     (format!("photos-{:.8}", id.to_string()), id)
 }
 
@@ -112,7 +112,10 @@ fn a_bucket_whose_local_alias_the_holders_use_gets_a_new_one() {
         if is_later {
             set_local_alias(&mut disaster, &LOST, Some(ours));
         }
-        assert_eq!(return_lost_nodes(&mut disaster), [keep_name(theirs), rename(ours)]);
+        assert_eq!(
+            return_lost_nodes(&mut disaster),
+            [build_kept_alias(theirs), build_renamed_alias(ours)]
+        );
     }
 }
 
@@ -135,7 +138,10 @@ fn a_sync_fetches_no_key_until_it_has_compared_the_local_aliases() {
     let mut first_call = Some(Delivery::Unreachable);
     disaster.cluster.set_network(move |_| first_call.take().unwrap_or(Delivery::Answered));
     assert_eq!(disaster.cluster.run(0, Job::Sync), JobOutcome::Failed);
-    assert_eq!(return_lost_nodes(&mut disaster), [keep_name(theirs), rename(ours)]);
+    assert_eq!(
+        return_lost_nodes(&mut disaster),
+        [build_kept_alias(theirs), build_renamed_alias(ours)]
+    );
 }
 
 #[test]
@@ -143,12 +149,12 @@ fn a_later_removal_of_a_local_alias_leaves_a_name_to_the_bucket_of_the_other_sid
     let (mut disaster, _, theirs) = lose_two_nodes();
     set_local_alias(&mut disaster, &[SURVIVOR], Some(theirs));
     set_local_alias(&mut disaster, &LOST, None);
-    assert_eq!(return_lost_nodes(&mut disaster), [keep_name(theirs)]);
+    assert_eq!(return_lost_nodes(&mut disaster), [build_kept_alias(theirs)]);
 
     let (mut disaster, ours, _) = lose_two_nodes();
     set_local_alias(&mut disaster, &LOST, Some(ours));
     set_local_alias(&mut disaster, &[SURVIVOR], None);
-    assert_eq!(return_lost_nodes(&mut disaster), [rename(ours)]);
+    assert_eq!(return_lost_nodes(&mut disaster), [build_renamed_alias(ours)]);
 }
 
 #[test]
@@ -158,10 +164,10 @@ fn only_a_later_local_alias_replaces_that_of_a_deleted_bucket() {
         set_local_alias(&mut disaster, &LOST, Some(ours));
         set_local_alias(&mut disaster, &[SURVIVOR], Some(theirs));
         disaster.delete("/theirs");
-        let mut expected = vec![keep_name(theirs), rename(ours)];
+        let mut expected = vec![build_kept_alias(theirs), build_renamed_alias(ours)];
         if is_later {
             set_local_alias(&mut disaster, &LOST, Some(ours));
-            expected = vec![keep_name(ours)];
+            expected = vec![build_kept_alias(ours)];
         }
         assert_eq!(return_lost_nodes(&mut disaster), expected);
     }
@@ -185,7 +191,10 @@ fn a_local_alias_that_only_one_side_has_changed_gets_no_second_name() {
             let (mut disaster, id, _) = lose_two_nodes();
             let value = (!is_removed).then_some(id);
             set_local_alias(&mut disaster, nodes, value);
-            assert_eq!(return_lost_nodes(&mut disaster), Vec::from_iter(value.map(keep_name)));
+            assert_eq!(
+                return_lost_nodes(&mut disaster),
+                Vec::from_iter(value.map(build_kept_alias))
+            );
         }
     }
 }
