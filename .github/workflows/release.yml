@@ -1,4 +1,4 @@
-# For a tag such as v0.11.0: runs all checks, and publishes the packages, the image and the Helm
+# For a tag such as v0.12.0: runs all checks, and publishes the packages, the image and the Helm
 # chart.
 name: Release
 

@@ -150,17 +150,6 @@ pub fn survey_losses(
     lost
 }
 
-/// Asks the cluster for its lost versions, and keeps those that the restore has selected.
-fn list_lost(session: &Session<'_>) -> Result<LostObjects, Failure> {
-    match run_searches(session, plan_searches(session)) {
-        // A daemon of the previous release can only search the whole cluster.
-        Err(failure) if failure.is_refusal(api::Refusal::UnknownField) => {
-            run_searches(session, vec![api::LostListRequest::default()])
-        }
-        result => result,
-    }
-}
-
 /// The first request of each search for lost versions: one for each selected bucket, or a single
 /// one for the whole cluster.
 fn plan_searches(session: &Session<'_>) -> Vec<api::LostListRequest> {
@@ -188,11 +177,10 @@ fn plan_searches(session: &Session<'_>) -> Vec<api::LostListRequest> {
     prefixes.into_iter().map(to_request).collect()
 }
 
-/// Follows each search to its last page, or until [`LOST_MAX`] selected versions are found.
-fn run_searches(
-    session: &Session<'_>,
-    mut searches: Vec<api::LostListRequest>,
-) -> Result<LostObjects, Failure> {
+/// Asks the cluster for its lost versions, and keeps those that the restore has selected. Follows
+/// each search to its last page, or until [`LOST_MAX`] selected versions are found.
+fn list_lost(session: &Session<'_>) -> Result<LostObjects, Failure> {
+    let mut searches = plan_searches(session);
     // The cluster calls a bucket by one of its aliases, or by its ID.
     let mut positions = BTreeMap::new();
     for position in 0..session.source.buckets.len() {

@@ -34,9 +34,6 @@ use crate::{
     failure::Failure,
 };
 
-/// The level of a cluster from which all its nodes let a policy limit a website.
-const LIMITED_WEBSITES_LEVEL: u64 = 11;
-
 pub struct Session<'a> {
     /// The Admin API of the cluster.
     pub(super) client: &'a Client,
@@ -71,12 +68,10 @@ impl<'a> Session<'a> {
     ) -> Result<Self, Failure> {
         select_buckets(&mut source, &target, &options);
         fetch_secrets(client, &source, &mut target)?;
-        // The token may lack the scope for the status. The defaults are then safe: the cluster may
-        // have an encryption key, and no policy is trusted to limit a website.
+        // The token may lack the scope for the status. The default is then safe: the cluster may
+        // have an encryption key.
         let status = client.call(call::GetClusterStatus, &[]).map_or_default(Value::from);
         let can_encrypt = has_encryption_key(&status);
-        target.limits_websites =
-            status["level"]["current"].as_u64() >= Some(LIMITED_WEBSITES_LEVEL);
         for bucket in &mut source.buckets {
             note_obstacles(bucket, can_encrypt);
         }

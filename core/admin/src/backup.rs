@@ -5,7 +5,6 @@ use std::time::Duration;
 use mews_admin_api::api::{self, ErrorCode, ReportBackupRequest};
 use mews_base::{
     date,
-    level::Feature,
     span::format_seconds,
     time::{Stamp, Timestamp},
 };
@@ -113,7 +112,7 @@ pub(super) async fn report(
         if written.as_ref().is_none_or(|(at, _)| row.document.at <= *at) {
             let mut report =
                 BackupReport { token: token.clone(), ..add_run(before, &request, now) };
-            if request.failure.is_none() && cx.view().supports(Feature::BackupSchedule) {
+            if request.failure.is_none() {
                 report.schedule.get_or_insert_default().add_success(now);
             }
             backup::REPORTS.set(row, Some(&report), now);

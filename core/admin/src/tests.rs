@@ -190,7 +190,7 @@ fn single_node_status_has_the_expected_json() {
         "waitingFor": [],
         "consistencyMode": "consistent",
         "copying": { "complete": false, "blocks": 0, "failed": 0, "bytes": 0, "unknown": [id] },
-        "level": { "current": 11, "supported": 11, "release": "0.11.0", "waitingFor": [] },
+        "level": { "current": 12, "supported": 12, "release": "0.12.0", "waitingFor": [] },
         "copies": 1, "completeCopies": 0, "copiesBeingChecked": 1, "reachableCopies": 1,
         "staged": null, "lines": [], "relayed": [],
         "zones": [zone],

@@ -15,9 +15,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// The release that has introduced each level, from level 1 on.
-const RELEASES: [&str; 11] = [
+const RELEASES: [&str; 12] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0",
-    "0.11.0",
+    "0.11.0", "0.12.0",
 ];
 
 /// The way to upgrade a cluster whose level is below [`Level::OLDEST_PEER`].
@@ -46,16 +46,7 @@ macro_rules! features {
 }
 
 // Each entry is `Name = LEVEL,`.
-features! {
-    /// The report of a backup has the schedule that its runs have shown.
-    BackupSchedule = 11,
-    /// The state of a full disk has the space that a compaction of the database would free.
-    DiskCompaction = 11,
-    /// An object that the operator has restored from a returning node has the time of that.
-    PublicationTime = 11,
-    /// A page of the trash says when its node has gained and given up ranges.
-    TrashRanges = 11,
-}
+features! {}
 
 /// A compatibility level; see the [module](self).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -64,7 +55,7 @@ pub struct Level(pub u8);
 
 impl Level {
     /// The level of this release.
-    pub const CURRENT: Self = Self(11);
+    pub const CURRENT: Self = Self(12);
 
     /// The level of the previous release, which is the oldest one that can share a cluster with
     /// this one. A node uses all features of this level, even if its cluster has saved a lower one.

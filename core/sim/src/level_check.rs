@@ -309,14 +309,14 @@ mod tests {
 
     #[test]
     fn level_check_rejects_newer_tables_variants_and_fields() {
-        let below = LevelChecker::new(Level(9));
-        let found = |checked: CheckResult| checked.expect_err("everything needs level 10").0;
-        assert_eq!(found([Table::Part].serialize(below)), "table part needs level 10");
-        let field = "Op Remove.key needs level 10";
+        let below = LevelChecker::new(Level(10));
+        let found = |checked: CheckResult| checked.expect_err("everything needs level 11").0;
+        assert_eq!(found([Table::Part].serialize(below)), "table part needs level 11");
+        let field = "Op Remove.key needs level 11";
         let variant = LevelChecker { type_name: "Op", variant: Some("Remove"), ..below };
         assert_eq!(found(variant.check_field("key", &())), field);
         let op = Op::Remove { table: Table::Part, key: Vec::new() };
         assert_eq!(found(op.serialize(below)), field.replace(".key", ""));
-        assert_eq!(op.serialize(LevelChecker::new(Level(10))), Ok(()));
+        assert_eq!(op.serialize(LevelChecker::new(Level(11))), Ok(()));
     }
 }

@@ -10,7 +10,6 @@ use crate::{
     effect::PeerError,
     id::{Hash, NodeId},
     job::{facts::damage, gc::own_drops},
-    level::Feature,
     quorum,
     rpc::{BlockHead, Reply, ReplySlot, Request, decode_request, encode_reply},
     seed::Seed,
@@ -97,14 +96,7 @@ async fn handle_request(
     let reply = match request {
         // As for snapshots, the layout and lost rows do not matter: an absent entry proves nothing.
         Request::Read { read: read @ Read::Trash(_), .. } if read.is_bounded() => {
-            let mut answer = cx.read(at, read).await?;
-            if let Answer::Trash(page) = &mut answer
-                && !view.supports(Feature::TrashRanges)
-            {
-                page.earlier.clear();
-                page.releases.clear();
-            }
-            Reply::Answer(answer)
+            Reply::Answer(cx.read(at, read).await?)
         }
         Request::Read { layout, vouched, read, .. } => {
             check_layout(view, layout)?;

@@ -15,7 +15,7 @@ use syn::{Attribute, Fields, LitStr};
 const ENCODED_TYPE_FOLDERS: [&str; 5] =
     ["base/src", "store/src", "cluster/src", "domain/src", "job/src"];
 
-/// An item as in `level-10.txt`: its kind or its type, and its name.
+/// An item as in `level-11.txt`: its kind or its type, and its name.
 type ItemName = (String, String);
 
 fn own_name((group, name): (&str, &str)) -> ItemName {

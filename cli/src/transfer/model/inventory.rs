@@ -60,8 +60,6 @@ pub struct Inventory {
     /// Whether the inventory has all access keys, permissions and quotas. The S3 API alone shows
     /// none of them, and what is merely unknown must not be revoked in the cluster.
     pub is_complete: bool,
-    /// For the cluster: whether all nodes let a policy limit a website to some objects.
-    pub limits_websites: bool,
     pub purpose: Purpose,
     /// Set if objects are copied from a backup. Only such a restore marks its buckets.
     pub scope: Option<RestoreScope>,

@@ -30,7 +30,7 @@ pub fn plan_changes(source: &mut Inventory, target: &Inventory, overwrites: bool
         let usable_keys = list_usable_keys(&source.keys, target);
         for bucket in &mut source.buckets {
             policy::finish_policy(bucket, &usable_keys);
-            policy::remove_revealing_website(bucket, target.limits_websites);
+            policy::remove_revealing_website(bucket);
         }
     }
     plan_with_final_policies(source, target, overwrites)

@@ -232,31 +232,22 @@ fn close_bucket(bucket: &mut InventoryBucket, reason: &str) {
 }
 
 /// Drops a website that would serve more objects in the cluster than at the source. The bucket must
-/// have its final policy. `limits_websites` tells whether the cluster lets a policy limit a
-/// website.
-pub fn remove_revealing_website(bucket: &mut InventoryBucket, limits_websites: bool) {
+/// have its final policy.
+pub fn remove_revealing_website(bucket: &mut InventoryBucket) {
     let shows_objects = bucket.parse_setting::<Website>().is_some_and(|site| !site.redirects_all);
     if !shows_objects || !bucket.has_limited_website {
         return;
     }
     let policy = bucket.find_setting(POLICY).and_then(|it| BucketPolicy::parse(it, |_| true).ok());
-    let advice = match policy {
-        Some(policy) if policy.publishes_all_objects() => return,
-        Some(policy) if policy.publishes_objects() && limits_websites => return,
-        Some(policy) if policy.publishes_objects() => {
-            "To limit it, upgrade all nodes, and repeat the command with --overwrite and a token \
-             that may read the status"
-                .to_owned()
-        }
-        // Without an `Allow` for everybody, a website of Mews serves all objects.
-        Some(_) | None => {
-            format!("To publish them: mews bucket website {} --allow", quote(&bucket.name()))
-        }
-    };
+    // Without an `Allow` for everybody, a website of Mews serves all objects.
+    if policy.is_some_and(|policy| policy.publishes_objects()) {
+        return;
+    }
     bucket.replace_setting(WEBSITE, None);
     bucket.notes.report_omission(format!(
         "website: not imported, because it would publish all objects, and the policy does not. \
-         {advice}"
+         To publish them: mews bucket website {} --allow",
+        quote(&bucket.name())
     ));
 }
 
@@ -308,17 +299,16 @@ mod tests {
         let public = |keys| read_statement("Allow", json!("*"), keys);
         let mut unsupported = public("site/*");
         unsupported["Condition"] = json!({ "StringEquals": { "aws:Colour": "red" } });
-        for (statement, limits_websites, is_imported) in [
-            (public("*"), false, true),
-            (public("site/*"), false, false),
-            (public("site/*"), true, true),
-            (read_statement("Deny", json!("*"), "private/*"), true, false),
-            (unsupported, true, false),
+        for (statement, is_imported) in [
+            (public("*"), true),
+            (public("site/*"), true),
+            (read_statement("Deny", json!("*"), "private/*"), false),
+            (unsupported, false),
         ] {
             let mut bucket = bucket_with_policy(statement.clone());
             bucket.has_limited_website = true;
             finish_policy(&mut bucket, &[]);
-            remove_revealing_website(&mut bucket, limits_websites);
+            remove_revealing_website(&mut bucket);
             assert_eq!(bucket.find_setting(WEBSITE).is_some(), is_imported, "{statement}");
             assert_eq!(bucket.notes.omissions.is_empty(), is_imported, "{statement}");
         }

@@ -27,7 +27,7 @@ pub struct UndoRequest {
     pub until: Option<String>,
     /// The beginning of keys.
     pub prefix: Option<String>,
-    /// The key of a single object, instead of `prefix`. Needs 0.11.0 on this node.
+    /// The key of a single object, instead of `prefix`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The name of the bucket that gets the objects. It is created if the name is free.
@@ -50,7 +50,7 @@ pub struct UndoRequest {
     /// Only count the objects.
     #[serde(default)]
     pub dry_run: bool,
-    /// Add a `summary` to each page. Set it for all pages or for none. Needs 0.11.0 on this node.
+    /// Add a `summary` to each page. Set it for all pages or for none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub summarize: bool,
     /// The value of `next` in the last answer.

@@ -3,7 +3,6 @@
 use mews_base::{
     date::to_iso8601,
     id::{BucketId, Position},
-    level::Level,
     time::Timestamp,
 };
 use mews_cluster::{
@@ -126,7 +125,7 @@ fn a_later_release_of_other_partitions_does_not_extend_the_cover_of_a_former_hol
 }
 
 #[test]
-fn a_node_tells_of_its_gains_and_releases_only_once_all_nodes_are_upgraded() {
+fn a_page_of_the_trash_has_the_gains_and_releases_of_its_node() {
     let mut store = Store::new(2);
     for (version, holder) in [(2, 0), (3, 1), (4, 0)] {
         store.cluster.set_layouts(&[&build_layout(version, 2, |_| vec![holder])], version);
@@ -134,20 +133,17 @@ fn a_node_tells_of_its_gains_and_releases_only_once_all_nodes_are_upgraded() {
     }
     let bucket = BucketId::from_hex(&store.id).unwrap();
     let peer = store.cluster.hosts[0].view.node;
-    for (level, tells) in [(Level::OLDEST_PEER, false), (Level::CURRENT, true)] {
-        store.cluster.hosts[0].view_mut().level = level;
-        let query = TrashQuery::List {
-            bucket,
-            prefix: Vec::new(),
-            after: None,
-            through: None,
-            since: Timestamp(0),
-            limit: 1,
-        };
-        let read = move |cx: Cx| async move { cx.read(peer, Read::Trash(query)).await };
-        let Ok(Answer::Trash(page)) = store.cluster.run_flow(1, read) else { panic!("no page") };
-        assert_eq!([page.earlier.is_empty(), page.releases.is_empty()], [!tells; 2]);
-    }
+    let query = TrashQuery::List {
+        bucket,
+        prefix: Vec::new(),
+        after: None,
+        through: None,
+        since: Timestamp(0),
+        limit: 1,
+    };
+    let read = move |cx: Cx| async move { cx.read(peer, Read::Trash(query)).await };
+    let Ok(Answer::Trash(page)) = store.cluster.run_flow(1, read) else { panic!("no page") };
+    assert_eq!([page.earlier.is_empty(), page.releases.is_empty()], [false; 2]);
 }
 
 #[test]

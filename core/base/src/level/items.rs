@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::Level;
 
 const LISTS: [(Level, &str); 2] = [
-    (Level::OLDEST_PEER, include_str!("../../../../testdata/encodings/level-10.txt")),
-    (Level::CURRENT, include_str!("../../../../testdata/encodings/level-11.txt")),
+    (Level::OLDEST_PEER, include_str!("../../../../testdata/encodings/level-11.txt")),
+    (Level::CURRENT, include_str!("../../../../testdata/encodings/level-12.txt")),
 ];
 
 /// Levels by the kind or type of an item, and its encoded name. For a field of a variant, that is

@@ -162,8 +162,7 @@ pub struct JoinRequest {
     pub clock: Timestamp,
     /// The cluster of its layout, or else of its database.
     pub cluster: Option<ClusterId>,
-    /// It has no layout, and its database is a restored snapshot. A node of the previous release
-    /// ignores this, and refuses the snapshot of any other cluster.
+    /// It has no layout, and its database is a restored snapshot.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_restored: bool,
 }

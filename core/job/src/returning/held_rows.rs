@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 
-use mews_base::level::Feature;
 use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx, view::AgreedTime};
 use mews_domain::{
     bucket::name::build_export_name,
@@ -321,7 +320,7 @@ fn plan_publication(cx: &Cx, held_key: &[u8], held_value: &Stored) -> Result<Op,
     let (table, row_key) = parse_key(held_key)?;
     let (value, inline) = meta::HELD_ROWS.decode(held_value)?;
     let mut value = ByteBuf::into_vec(value);
-    if table == Table::Object && cx.view().supports(Feature::PublicationTime) {
+    if table == Table::Object {
         // A time in the future would also overrule later deletions.
         let published_at = cx.view().agreed_time(cx.now()).map(AgreedTime::date);
         value = table::encode(&ObjectRow { published_at, ..table::decode(table, &value)? });

@@ -36,6 +36,7 @@ pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] = [
     Release { level: Level(8), format: Format(4), commit: "6d28800" },
     Release { level: Level(9), format: Format(4), commit: "319c106" },
     Release { level: Level(10), format: Format(4), commit: "1db48f1" },
+    Release { level: Level(11), format: Format(4), commit: "8a28cfc" },
 ];
 
 /// The release before this one.
@@ -114,5 +115,5 @@ fn the_table_of_releases_has_their_commits_formats_and_levels() {
         assert_eq!(release.level, Level(level));
         check_row(&format!("`{}`", release.commit), release.format, release.level);
     }
-    check_row("`d8515fa`", Format::CURRENT, Level::CURRENT);
+    check_row("not released yet", Format::CURRENT, Level::CURRENT);
 }

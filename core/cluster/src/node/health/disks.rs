@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mews_base::{id::NodeId, level::Feature, sort, time::Now};
+use mews_base::{id::NodeId, sort, time::Now};
 use mews_store::block::status::{DiskErrors, DiskState, DiskStatus, ErrorRecord};
 
 use crate::{
@@ -121,10 +121,7 @@ impl Disks {
 
     /// Updates the status. Logs a change of state or a first error, and tells all peers at once.
     fn publish(&self, now: Now, cluster: &mut ClusterState, schedule: &mut Schedule) {
-        let mut disks: Vec<_> = self.observed.iter().map(|it| self.describe_disk(it)).collect();
-        if !cluster.view.supports(Feature::DiskCompaction) {
-            disks.iter_mut().for_each(|disk| disk.compaction = None);
-        }
+        let disks: Vec<_> = self.observed.iter().map(|it| self.describe_disk(it)).collect();
         let name = format_id(cluster.view.node);
         let mut has_news = false;
         for disk in &disks {
