@@ -1,5 +1,8 @@
 //! `mews key`.
 
+mod delete;
+mod info;
+
 use std::{
     io::{IsTerminal, stdout},
     time::Duration,
@@ -13,16 +16,13 @@ use mews_admin_api::{
     },
     call,
 };
-use mews_base::{plural::format_count, shell, size::BinarySize};
+use mews_base::shell;
 
 use super::{
     Client, Failure, Json, LIST_PAGE_SIZE, Output,
-    bucket::{format_grant, format_quotas, update_quotas},
-    endpoints, expire, find, saved_key, trace,
-    value::{
-        format_expiry, format_time, join_or_dash, labelled_row, object_fields, or_dash,
-        parse_duration, shorten_id,
-    },
+    bucket::{format_quotas, update_quotas},
+    endpoints, expire, find, saved_key,
+    value::{format_expiry, format_time, labelled_row, or_dash, parse_duration, shorten_id},
 };
 use crate::{page::Page, terminal};
 
@@ -43,13 +43,13 @@ pub struct KeyArgs {
 #[argh(subcommand)]
 enum KeyCommand {
     List(KeyList),
-    Info(KeyInfo),
+    Info(info::KeyInfo),
     Create(KeyCreate),
     Import(KeyImport),
     Rename(KeyRename),
     Set(KeySet),
     Rotate(KeyRotate),
-    Delete(KeyDelete),
+    Delete(delete::KeyDelete),
     Allow(KeyAllow),
     Deny(KeyDeny),
     SetQuotas(KeySetQuotas),
@@ -59,18 +59,6 @@ enum KeyCommand {
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "list")]
 struct KeyList {}
-
-/// Show a key and its permissions.
-#[derive(FromArgs, ArgsInfo, Debug)]
-#[argh(subcommand, name = "info")]
-struct KeyInfo {
-    /// key ID or name
-    #[argh(positional)]
-    key: String,
-    /// show the secret key
-    #[argh(switch)]
-    show_secret: bool,
-}
 
 /// Create a key and print its secret. In a terminal, also print the settings for applications.
 /// Grant permissions with `mews bucket allow`.
@@ -159,18 +147,6 @@ struct KeyRotate {
     env: bool,
 }
 
-/// Delete a key. Its ID cannot be reused.
-#[derive(FromArgs, ArgsInfo, Debug)]
-#[argh(subcommand, name = "delete")]
-struct KeyDelete {
-    /// key ID or name
-    #[argh(positional)]
-    key: String,
-    /// skip the confirmation
-    #[argh(switch)]
-    yes: bool,
-}
-
 /// Grant a key permissions that are not tied to a bucket.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "allow")]
@@ -217,20 +193,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
         KeyCommand::List(_) => {
             Output::parse(client.get_all(call::ListKeys, LIST_PAGE_SIZE)?, show_keys)
         }
-        KeyCommand::Info(args) => {
-            let id = find::key_id(client, &args.key)?;
-            let secret = if args.show_secret { "true" } else { "false" };
-            let query = [("id", &*id), ("showSecretKey", secret)];
-            let json = client.call(call::GetKeyInfo, &query)?;
-            let key = json.parse()?;
-            // After a rotation with an unknown outcome, or at another node.
-            saved_key::update_secret(client, &key);
-            let (traffic, traffic_rows) = trace::fetch_key_traffic(client, &key);
-            let page = show_key(key, traffic_rows);
-            let mut fields = object_fields(json.raw());
-            fields.insert("traffic".to_owned(), traffic);
-            Ok(Output::with_page(fields, page))
-        }
+        KeyCommand::Info(args) => info::run_info(client, args),
         KeyCommand::Create(args) => {
             let expiration = expire::to_expiration(args.expires_in, false)?;
             let json = create_key(client, &args.name, expiration)?;
@@ -278,12 +241,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             saved_key::update_secret(client, &json.parse()?);
             Output::parse(json, if args.env { show_shell_exports } else { show_rotated_key })
         }
-        KeyCommand::Delete(args) => {
-            let key = &find::search_key(client, &args.key)?;
-            let output = find::delete_item(client, find::KEYS, call::DeleteKey, key, args.yes)?;
-            saved_key::remove_key(client, &key.id);
-            Ok(output)
-        }
+        KeyCommand::Delete(args) => delete::run_delete(client, args),
         KeyCommand::Allow(args) => set_create_bucket(client, &args.key, true, args.create_bucket),
         KeyCommand::Deny(args) => set_create_bucket(client, &args.key, false, args.create_bucket),
         KeyCommand::SetQuotas(KeySetQuotas { key, max_size, max_objects }) => {
@@ -477,42 +435,6 @@ fn show_keys(keys: Vec<ListKeysResponseItem>) -> Page {
     Page::new().table(["access key", "name", "created", "expires"], rows)
 }
 
-fn show_key(key: GetKeyInfoResponse, traffic_rows: Vec<Vec<String>>) -> Page {
-    let mut rows =
-        vec![labelled_row("access key", &key.access_key_id), labelled_row("name", &key.name)];
-    rows.extend(key.secret_access_key.as_ref().map(|secret| labelled_row("secret key", secret)));
-    let overlap_end = key.previous_secret_expiration.as_deref().map(format_time);
-    rows.extend(overlap_end.map(|end| labelled_row("old secret ends", end)));
-    rows.push(labelled_row("created", format_time(&key.created)));
-    rows.push(labelled_row("expires", format_expiry(&key.expiration, key.expired)));
-    rows.push(labelled_row(
-        "may create buckets",
-        if key.permissions.create_bucket { "yes" } else { "no" },
-    ));
-    if key.quotas.max_size.or(key.quotas.max_objects).is_some() {
-        let usage = key.usage.as_ref().map(|usage| {
-            let bytes = BinarySize(usage.bytes);
-            let metadata = BinarySize(usage.metadata_bytes);
-            let objects = format_count(usage.objects, "object", "objects");
-            format!("{objects}, {bytes}, and {metadata} of metadata")
-        });
-        rows.push(labelled_row("quotas", format_quotas(&key.quotas)));
-        rows.push(labelled_row("usage", usage.as_deref().unwrap_or("unknown; see `mews status`")));
-    }
-    rows.extend(traffic_rows);
-    let page = Page::new().pairs(rows).append(warn_of_uncovered_buckets(&key)).blank_line();
-    if key.buckets.is_empty() {
-        return page
-            .line(format!("It has no permissions on buckets. {}", format_grant_hint(&key, false)));
-    }
-    let rows = key.buckets.into_iter().map(|bucket| {
-        let name = or_dash(bucket.global_aliases.first());
-        let grant = format_grant(bucket.permissions, &bucket.prefixes);
-        [name, grant, join_or_dash(&bucket.local_aliases), shorten_id(&bucket.id)]
-    });
-    page.table(["bucket", "permissions", "local alias", "id"], rows)
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -537,35 +459,6 @@ GK2e        old     -                     expired
 ";
         assert_eq!(render_plain(show_keys(sample(&answer))), expected);
         assert!(render_plain(show_keys(sample(&json!([])))).contains("mews key create"));
-    }
-
-    #[test]
-    fn key_info_shows_permissions() {
-        let mut answer = json!({
-            "accessKeyId": "GK1f", "name": "backup", "created": "2026-11-30T01:02:03Z",
-            "expiration": "2027-11-30T01:02:03Z", "expired": false,
-            "permissions": { "createBucket": true },
-            "buckets": [{
-                "id": "8e1a23f0c4d5b697aaaa", "globalAliases": ["photos"], "localAliases": ["mine"],
-                "permissions": { "read": true, "write": true, "owner": false },
-            }],
-        });
-        let expected = "\
-access key          GK1f
-name                backup
-created             2026-11-30T01:02:03Z
-expires             2027-11-30T01:02:03Z
-may create buckets  yes
-
-bucket  permissions  local alias  id
-photos  read, write  mine         8e1a23f0c4d5b697
-";
-        assert_eq!(render_plain(show_key(sample(&answer), Vec::new())), expected);
-        answer["secretAccessKey"] = json!("5ec2e7");
-        answer["buckets"] = json!([]);
-        let text = render_plain(show_key(sample(&answer), Vec::new()));
-        assert!(text.contains("secret key          5ec2e7\n"), "{text}");
-        assert!(text.contains("mews bucket allow BUCKET --key backup --read"), "{text}");
     }
 
     #[test]
