@@ -7,12 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mews_base::text::replace_controls;
+pub use mews_base::text::{escape_json, is_control};
 use rustix::termios::tcgetwinsize;
-
-/// Whether a terminal would act on a character, or reorder the text around it.
-pub fn is_control(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
 
 /// A text as a part of one line.
 pub fn escape(text: &str) -> String {
@@ -25,23 +22,6 @@ pub fn escape_lines(text: &str) -> String {
         '\n' | '\t' => c.to_string(),
         _ => c.escape_default().to_string(),
     })
-}
-
-/// Escapes a formatted document without a change of its meaning. JSON itself only escapes the
-/// controls of ASCII.
-pub fn escape_json(json: &str) -> String {
-    replace_controls(json, |c| match c {
-        '\n' => c.to_string(),
-        _ => format!("\\u{:04x}", u32::from(c)),
-    })
-}
-
-fn replace_controls(text: &str, replace: impl Fn(char) -> String) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for c in text.chars() {
-        if is_control(c) { shown.push_str(&replace(c)) } else { shown.push(c) }
-    }
-    shown
 }
 
 /// Writes a [page](crate::page::Page::render) or a [document](escape_json) to stdout.

@@ -43,7 +43,7 @@ pub struct TraceArgs {
     /// filter by access key name or ID
     #[argh(option)]
     key: Option<String>,
-    /// filter by bucket name or full ID
+    /// filter by bucket name or full ID, including copies from that bucket
     #[argh(option)]
     bucket: Option<String>,
     /// show only refused or failed requests
@@ -153,6 +153,9 @@ fn format_request(request: &TracedRequest) -> String {
     let mut parts = vec![format_time(&request.time), request.node_name.clone()];
     parts.extend(request.client.clone());
     parts.push(match (&request.access_key_id, &request.access_key_name) {
+        (Some(id), Some(name)) if request.used_previous_secret => {
+            format!("key {name:?} ({id}) with its previous secret")
+        }
         (Some(id), Some(name)) => format!("key {name:?} ({id})"),
         (Some(id), None) => format!("unknown key {id:?}"),
         (None, _) => "-".to_owned(),
@@ -165,6 +168,7 @@ fn format_request(request: &TracedRequest) -> String {
         Some(object) => format!("{:?}", [bucket, "/", object].concat()),
         None => format!("{bucket:?}"),
     }));
+    parts.extend(request.source.as_ref().map(|source| format!("from {source:?}")));
     parts.push(match &request.error {
         Some(error) => format!("{} {error}", request.status),
         None => request.status.to_string(),

@@ -12,19 +12,28 @@ const hint = (text) => h("div", { class: "hint" }, text);
 
 const notice = (text, kind) => h("p", { class: `notice ${kind}`, role: "status" }, text);
 
-function formatRequest({ api, operation, bucket, object, status, error, reason, advice }) {
+function formatRequest({ api, operation, bucket, object, source, status, error, reason, advice }) {
   return [
     badge(error ? `${status} ${error}` : status, error ? "bad" : "good"),
     api === "web" ? ` Website ${operation} ` : ` ${operation} `,
     h("strong", {}, h("bdi", {}, [bucket, object].filter(Boolean).join("/"))),
+    source && hint(["from ", h("bdi", {}, source)]),
     reason && h("p", {}, reason),
     advice && h("p", { class: "hint" }, formatCommands(advice)),
   ];
 }
 
+function formatSender({ accessKeyId, accessKeyName, usedPreviousSecret, client }) {
+  return [
+    h("bdi", { title: accessKeyId }, accessKeyName || accessKeyId || "none"),
+    usedPreviousSecret && hint("with its previous secret"),
+    client && hint(`from ${client}`),
+  ];
+}
+
 const COLUMNS = [
   { label: "Request", main: true, cell: formatRequest },
-  { label: "Key", cell: ({ accessKeyId, accessKeyName, client }) => [h("bdi", { title: accessKeyId }, accessKeyName || accessKeyId || "none"), client && hint(`from ${client}`)] },
+  { label: "Key", cell: formatSender },
   { label: "Transfer", cell: ({ bytesReceived, bytesSent, durationMicros }) => [`${bytes(bytesReceived)} in, ${bytes(bytesSent)} out`, hint(millis(durationMicros / 1000))] },
   { label: "Time", cell: ({ time, nodeName }) => [exactTime(time), hint(`on ${nodeName}`)] },
 ];

@@ -20,7 +20,7 @@ use mews_store::{
     },
 };
 
-use crate::{error::AdminError, row};
+use crate::{error::AdminError, history::change::set_target, row};
 
 /// Maximum blocks in an answer, at a hundred bytes each.
 const BLOCKS_MAX: usize = 100_000;
@@ -36,6 +36,7 @@ pub(super) async fn inspect_object(
 ) -> Result<api::InspectObjectResponse, AdminError> {
     let id = row::parse_bucket_id(id)?;
     let bucket = domain::bucket::get(cx, id).await?;
+    set_target(cx, id, &bucket, key);
     let target = Target::of(id, &bucket, key.as_bytes());
     let mut versions = Vec::new();
     if let Some(stored) = object::read(cx, &target, false).await? {

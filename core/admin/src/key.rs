@@ -13,7 +13,7 @@ use mews_daemon::identity::KeyPair;
 use mews_domain::{
     bucket,
     key::{self, KeySettings},
-    quota,
+    quota, request_log,
 };
 use mews_store::table::access::{AccessKeyRow, Quotas};
 
@@ -124,7 +124,11 @@ pub(super) async fn get(
         ("id", id) => (id.to_owned(), key::get(cx, id).await?),
         (_, text) => key::find(cx, text).await?,
     };
-    build_info(cx, &id, &key, secret).await
+    let info = build_info(cx, &id, &key, secret).await?;
+    if secret {
+        request_log::log_shown_secret(&id);
+    }
+    Ok(info)
 }
 
 async fn build_info(

@@ -134,7 +134,8 @@ async fn handle_request(
         }
         Some(ticket) if is_read(&request) => {
             let subject = TicketSubject::of(bucket, &request);
-            ticket::check(cx, tokens, &ticket, &subject).await.map_err(denied)?;
+            let principal = ticket::check(cx, tokens, &ticket, &subject).await.map_err(denied)?;
+            set_actor(cx, &principal).await;
             Permissions { read: true, ..Permissions::default() }
         }
         Some(_) => return Err(S3Error::new(Code::AccessDenied, "A ticket only reads its object.")),

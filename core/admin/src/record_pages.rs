@@ -40,6 +40,7 @@ use crate::{
     bucket::group_by_bucket,
     cluster,
     error::AdminError,
+    history::change::set_target,
     json_body::encode_answer,
     query::AdminQuery,
     record::{describe_bucket, describe_object},
@@ -166,6 +167,7 @@ pub(super) async fn list_objects(
     let limit = parse_limit(query)?;
     let skips_damaged = query.is_set("skipDamaged")?;
     let bucket = domain::bucket::get(cx, id).await?;
+    set_target(cx, id, &bucket, "");
     let (listed, mut has_more) =
         read_version_page(cx, (id, &bucket), prefix, &after, limit).await?;
     let mut page = RecordPage::new();
@@ -238,6 +240,7 @@ pub(super) async fn list_parts(
     // A key in transit keeps its rows in the old shard for an hour, and the parts of a version
     // never change.
     let bucket = domain::bucket::get(cx, id).await?;
+    set_target(cx, id, &bucket, key);
     let target = Target::of(id, &bucket, check_key_length("key", key)?);
     let stored = version::read(cx, &target, version, false).await?;
     let (meta, parts) = match stored.map(|stored| stored.row.content) {

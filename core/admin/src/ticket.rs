@@ -76,13 +76,13 @@ pub(super) fn create(
     })
 }
 
-/// Checks a ticket for this object.
+/// Checks a ticket for this object. Returns the token that has created it.
 pub(super) async fn check(
     cx: &Cx,
     tokens: &Tokens,
     ticket: &[u8],
     subject: &TicketSubject,
-) -> Result<(), AdminError> {
+) -> Result<AdminPrincipal, AdminError> {
     let invalid =
         || AdminError::denied("invalid ticket: it is for another object, or its token ended");
     let parsed = std::str::from_utf8(ticket).ok().and_then(|text| {
@@ -103,5 +103,5 @@ pub(super) async fn check(
     };
     let by_token =
         authorize::verify_token(cx, tokens, id, READ_OBJECTS, |row| signed(&row.hash)).await;
-    by_token.map(|_| ())
+    Ok(AdminPrincipal::StoredToken(id.to_owned(), Box::new(by_token?)))
 }

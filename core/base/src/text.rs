@@ -29,6 +29,29 @@ pub fn shorten(text: String, bytes_max: usize) -> String {
     [&text[..end], ELLIPSIS].concat()
 }
 
+/// Whether a terminal would act on a character, or reorder the text around it.
+pub fn is_control(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes a formatted document without a change of its meaning. JSON itself only escapes the
+/// controls of ASCII.
+pub fn escape_json(json: &str) -> String {
+    replace_controls(json, |c| match c {
+        '\n' => c.to_string(),
+        _ => format!("\\u{:04x}", u32::from(c)),
+    })
+}
+
+/// Replaces each character for which [`is_control`] holds.
+pub fn replace_controls(text: &str, replace: impl Fn(char) -> String) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for c in text.chars() {
+        if is_control(c) { shown.push_str(&replace(c)) } else { shown.push(c) }
+    }
+    shown
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

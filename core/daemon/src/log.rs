@@ -5,11 +5,15 @@ use std::fmt::Write as _;
 
 use log::{
     LevelFilter, Record,
-    kv::{Error, Key, Value, VisitSource},
+    kv::{Error, Key, Value, VisitSource, VisitValue},
 };
-use mews_base::{id::NodeId, time::Timestamp};
+use mews_base::{
+    id::NodeId,
+    text::{escape_json, is_control},
+    time::Timestamp,
+};
 use mews_cluster::task;
-use mews_domain::request_log::REFUSED_LOG;
+use mews_domain::request_log::{QUOTED_FIELDS, REFUSED_LOG};
 use serde_json::{Map, json};
 use time::{OffsetDateTime, macros::format_description};
 
@@ -146,6 +150,11 @@ struct LogFields(Map<String, serde_json::Value>);
 
 impl<'kvs> VisitSource<'kvs> for LogFields {
     fn visit_pair(&mut self, key: Key<'kvs>, value: Value<'kvs>) -> Result<(), Error> {
+        let mut presence = Presence { is_set: true };
+        value.visit(&mut presence)?;
+        if !presence.is_set {
+            return Ok(());
+        }
         let json = match (value.to_u64(), value.to_i64(), value.to_f64(), value.to_bool()) {
             (Some(number), ..) => json!(number),
             (None, Some(number), ..) => json!(number),
@@ -154,6 +163,22 @@ impl<'kvs> VisitSource<'kvs> for LogFields {
             (None, None, None, None) => json!(value.to_string()),
         };
         self.0.insert(key.to_string(), json);
+        Ok(())
+    }
+}
+
+/// Tells a field whose value is `None` from the others.
+struct Presence {
+    is_set: bool,
+}
+
+impl VisitValue<'_> for Presence {
+    fn visit_any(&mut self, _: Value<'_>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn visit_null(&mut self) -> Result<(), Error> {
+        self.is_set = false;
         Ok(())
     }
 }
@@ -187,13 +212,24 @@ fn format_text(at: Timestamp, record: &Record<'_>, fields: &LogFields) -> String
     let target = strip_crate_name(record.target());
     let mut line = format!("{when} {level:<5} {target}: {}", record.args());
     for (name, value) in &fields.0 {
-        let plain = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        write!(line, " {name}={plain}").expect("text grows");
+        write!(line, " {name}={}", format_value(name, value)).expect("text grows");
     }
-    if line.contains(char::is_control) {
+    if line.contains(is_control) {
         line = line.chars().flat_map(escape_control).collect();
     }
     line
+}
+
+/// Quotes a text as in JSON, if it could pass for further fields. Names of objects always get
+/// quotes, so that one search finds them all.
+fn format_value(name: &str, value: &serde_json::Value) -> String {
+    let needs_quotes = |c: char| c.is_whitespace() || c == '"';
+    match value.as_str() {
+        Some(word) if !QUOTED_FIELDS.contains(&name) && !word.contains(needs_quotes) => {
+            word.to_owned()
+        }
+        Some(_) | None => escape_json(&value.to_string()),
+    }
 }
 
 fn format_json(at: Timestamp, record: &Record<'_>, fields: LogFields) -> String {
@@ -207,12 +243,12 @@ fn format_json(at: Timestamp, record: &Record<'_>, fields: LogFields) -> String 
     for (name, value) in names {
         object.insert(name.to_owned(), json!(value));
     }
-    serde_json::Value::Object(object).to_string()
+    escape_json(&serde_json::Value::Object(object).to_string())
 }
 
 /// A character, or its escape sequence if it could control a terminal.
 pub fn escape_control(c: char) -> Vec<char> {
-    if c.is_control() { c.escape_default().collect() } else { vec![c] }
+    if is_control(c) { c.escape_default().collect() } else { vec![c] }
 }
 
 #[cfg(test)]
@@ -299,6 +335,30 @@ mod tests {
         let object: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
         assert_eq!(object["message"], "GET /a\n1970 ERROR x");
         assert!(!json.contains('\n'), "{json}");
+    }
+
+    #[test]
+    fn a_field_cannot_forge_another_or_control_a_terminal() {
+        let object = "Mu\u{308}ller\" source=\"x\\\n\u{1b}[2J\u{9b}\u{202e}";
+        let fields: &[(&str, Value<'_>)] = &[
+            ("bucket", Value::from("people")),
+            ("client", Value::from("a status=200")),
+            ("object", Value::from(object)),
+            ("source", Value::null()),
+        ];
+        let args = format_args!("GET /\u{202e}");
+        let record = Record::builder().target("access").key_values(&fields).args(args).build();
+        let text = parse_config("", "").format_line(Timestamp(0), &record, 0);
+        let end = concat!(
+            r#"GET /\u{202e} bucket="people" client="a status=200" object="#,
+            "\"Mu\u{308}ller",
+            r#"\" source=\"x\\\n\u001b[2J\u009b\u202e""#
+        );
+        assert!(text.ends_with(end), "{text}");
+        let json = parse_config("", "json").format_line(Timestamp(0), &record, 0);
+        assert!(!json.contains(is_control), "{json:?}");
+        let line: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
+        assert_eq!((&line["object"], line.get("source")), (&json!(object), None));
     }
 
     #[test]

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use log::Level;
 use mews_base::{api::Api, secret::hide_signature, time::Instant};
 use mews_cluster::{
-    history::{self, Action, ActorKind, EntryKind, RequestFailure},
+    history::{self, Action, ActorKind, EntryKind, RequestFacts, RequestFailure},
     task::Cx,
     trace::RequestOutcome,
 };
@@ -23,24 +24,62 @@ pub const REFUSED_LOG: &str = "refused";
 /// The log target of changes of buckets, and by the Admin API.
 const CHANGE_LOG: &str = "changes";
 
+/// The log fields that name objects. Clients choose their values, so a line of text quotes them.
+pub const QUOTED_FIELDS: [&str; 3] = ["bucket", "object", "source"];
+
+/// The log fields of a request's facts. A line omits those that are `None`.
+struct AuditFields {
+    bucket: Option<String>,
+    object: Option<String>,
+    source: Option<String>,
+    previous_secret: Option<bool>,
+}
+
+impl AuditFields {
+    fn from_facts(facts: &RequestFacts) -> Self {
+        let bucket = if facts.bucket.is_empty() {
+            facts.bucket_id.map(|id| id.to_string())
+        } else {
+            Some(facts.bucket.clone())
+        };
+        let object = String::from_utf8_lossy(&facts.key);
+        Self {
+            bucket,
+            object: if object.is_empty() { None } else { Some(object.into_owned()) },
+            source: facts.source.as_ref().map(|source| source.format_path()),
+            previous_secret: if facts.has_previous_secret { Some(true) } else { None },
+        }
+    }
+}
+
 /// Adds a change to the history and to the log.
 pub fn record_change(cx: &Cx, action: Action<'_>) {
     cx.record_action(action);
-    let describe = || {
-        let Action { operation, key, detail, failure, .. } = action;
-        let bucket = cx.with_facts(|facts| match facts.bucket_id {
-            Some(id) if facts.bucket.is_empty() => id.to_string(),
-            Some(_) | None => facts.bucket.clone(),
-        });
-        let key = if key.is_empty() { String::new() } else { format!("{key:?}") };
-        let parts = [operation, &bucket, &key, detail, failure].into_iter();
-        parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
-    };
-    if action.kind == EntryKind::Change {
-        log::info!(target: CHANGE_LOG, "{}", describe());
+    let Action { kind, operation, key, detail, failure } = action;
+    let (target, level) = if kind == EntryKind::Change {
+        (CHANGE_LOG, Level::Info)
     } else {
-        log::debug!(target: ACCESS_LOG, "{}", describe());
+        (ACCESS_LOG, Level::Debug)
+    };
+    if !log::log_enabled!(target: target, level) {
+        return;
     }
+    let AuditFields { bucket, previous_secret, .. } =
+        cx.with_facts(|facts| AuditFields::from_facts(facts));
+    // The facts have one key, but a batch deletes many.
+    let object = if key.is_empty() { None } else { Some(key) };
+    let quoted_key = object.map_or_default(|key| format!("{key:?}"));
+    let parts = [operation, bucket.as_deref().unwrap_or_default(), &quoted_key, detail, failure];
+    let parts = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty()));
+    log::log!(
+        target: target, level, bucket = bucket.as_deref(), object, previous_secret;
+        "{}", parts.join(" ")
+    );
+}
+
+/// Logs that the request has revealed the secret of an access key.
+pub fn log_shown_secret(key_id: &str) {
+    log::debug!(target: ACCESS_LOG, "showed the secret of access key {key_id}");
 }
 
 /// A client that encodes the `?` of a presigned URL sends the query as a part of the path. Such a
@@ -48,10 +87,17 @@ pub fn record_change(cx: &Cx, action: Action<'_>) {
 fn hide_signature_in_target(cx: &Cx) {
     cx.with_facts(|facts| {
         if !facts.is_verified || facts.failure.is_some() {
-            facts.bucket = hide_signature(&facts.bucket);
-            facts.key = hide_signature(&String::from_utf8_lossy(&facts.key)).into_bytes();
+            hide_signature_in_names(&mut facts.bucket, &mut facts.key);
+            if let Some(source) = &mut facts.source {
+                hide_signature_in_names(&mut source.bucket, &mut source.key);
+            }
         }
     });
+}
+
+fn hide_signature_in_names(bucket: &mut String, key: &mut Vec<u8>) {
+    *bucket = hide_signature(bucket);
+    *key = hide_signature(&String::from_utf8_lossy(key)).into_bytes();
 }
 
 fn record_slow_request(cx: &Cx, operation: &str, status: u16, elapsed: Duration) {
@@ -145,8 +191,17 @@ impl RequestLog {
         api.record_response(operation, status, elapsed);
         api.received.add(moved.received);
         api.sent.add(moved.sent);
+        if !log::log_enabled!(target: ACCESS_LOG, Level::Debug) {
+            return;
+        }
+        let AuditFields { bucket, object, source, previous_secret } =
+            cx.with_facts(|facts| AuditFields::from_facts(facts));
         log::debug!(
             target: ACCESS_LOG,
+            bucket = bucket.as_deref(),
+            object = object.as_deref(),
+            source = source.as_deref(),
+            previous_secret,
             operation = operation,
             status = status,
             millis = elapsed.as_secs_f64() * 1000.0,

@@ -1,7 +1,8 @@
 //! Records the changes of S3 requests in the [history](mews_cluster::history).
 
+use mews_base::id::BucketId;
 use mews_cluster::{
-    history::{Action, EntryKind},
+    history::{Action, EntryKind, RequestSource},
     task::Cx,
 };
 use mews_domain::request_log::record_change;
@@ -20,6 +21,12 @@ pub(crate) fn set_target(cx: &Cx, call: &S3Call) {
         facts.bucket = name.cloned().unwrap_or_default();
         facts.key = call.request.key.clone().unwrap_or_default();
     });
+}
+
+/// Names another object that the request reads, in its log line and in the trace.
+pub(crate) fn set_source(cx: &Cx, bucket_id: Option<BucketId>, bucket: &str, key: &[u8]) {
+    let source = RequestSource { bucket_id, bucket: bucket.to_owned(), key: key.to_vec() };
+    cx.with_facts(|facts| facts.source = Some(Box::new(source)));
 }
 
 /// DeleteObjects records each of its keys itself.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct ListRequestsRequest {
     /// The name or the full ID of an access key.
     pub access_key: Option<String>,
-    /// A name or the full ID of a bucket.
+    /// A name or the full ID of a bucket. Copies from that bucket match too.
     pub bucket: Option<String>,
     /// Only requests that were refused, have failed, or were broken off.
     pub failed: bool,
@@ -63,11 +63,16 @@ pub struct TracedRequest {
     pub access_key_id: Option<String>,
     /// Only for a known key.
     pub access_key_name: Option<String>,
+    /// Whether the request was signed with the secret from before the key's rotation.
+    #[serde(default)]
+    pub used_previous_secret: bool,
     /// An S3 operation, or the method of a request to a website.
     pub operation: String,
     pub bucket: Option<String>,
     /// The key of the object.
     pub object: Option<String>,
+    /// `BUCKET/KEY` of the source of a copy, or of the page that a website has sent instead.
+    pub source: Option<String>,
     pub status: u16,
     pub bytes_received: u64,
     pub bytes_sent: u64,

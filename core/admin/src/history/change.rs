@@ -21,7 +21,7 @@ use mews_cluster::{
 };
 use mews_domain::{bucket::find::RowSource, request_log::record_change};
 use mews_job::block::inspect;
-use mews_store::table::token::TokenParent;
+use mews_store::table::{access::BucketRow, token::TokenParent};
 use serde_json::{Value, json};
 
 use super::names::read_bucket_name;
@@ -54,6 +54,15 @@ pub(crate) async fn set_actor(cx: &Cx, principal: &AdminPrincipal) {
         Some(TokenParent::Stored(id)) => (id.as_str(), Box::pin(read_token_name(cx, id)).await),
     };
     cx.set_actor(kind, id, &hide_secrets(&name, |_| false));
+}
+
+/// Names the bucket and the object of a call that only reads, for its line in the access log.
+pub(crate) fn set_target(cx: &Cx, id: BucketId, bucket: &BucketRow, key: &str) {
+    let name = bucket.global_aliases().next().map_or_else(|| id.to_string(), str::to_owned);
+    cx.with_facts(|facts| {
+        facts.bucket = name;
+        facts.key = hide_tokens(key).into_bytes();
+    });
 }
 
 /// Empty if this node cannot read the row. The ID then identifies the token.
@@ -178,8 +187,11 @@ impl PendingChange {
         let key = hide_tokens(&key);
         cx.with_facts(|facts| (facts.bucket_id, facts.bucket) = (bucket_id, bucket));
         record_change(cx, Action { kind, operation, key: &key, detail, failure });
-        // The call is not part of the bucket's traffic.
-        cx.with_facts(|facts| facts.bucket_id = None);
+        cx.with_facts(|facts| {
+            facts.key = key.into_bytes();
+            // The call is not part of the bucket's traffic.
+            facts.bucket_id = None;
+        });
     }
 }
 

@@ -69,6 +69,26 @@ fn the_trace_merges_and_filters_the_requests_of_all_nodes() {
 }
 
 #[test]
+fn the_trace_of_a_bucket_has_the_copies_from_it_under_any_of_its_names() {
+    let cluster = &mut create_cluster();
+    assert_eq!(cluster.send(0, Req::put("/bucket/a%20b", "x")).status, 200);
+    assert_eq!(cluster.send(0, Req::put("/other", "")).status, 200);
+    let id = cluster.admin(0, "GetBucketInfo?globalAlias=bucket", &Value::Null).ok()["id"].take();
+    cluster.admin(0, "AddBucketAlias", &json!({ "bucketId": id, "globalAlias": "alias" })).ok();
+    let cursor = list_requests(cluster, json!({}))["cursor"].take();
+    for source in ["alias/a%20b", "bucket/b?X-Amz-Signature=5ec2e7", "absent/a"] {
+        cluster.send(1, Req::put("/other/copy", "").header("x-amz-copy-source", source));
+        cluster.elapse(Duration::from_secs(1));
+    }
+    let copies = list_requests(cluster, json!({ "bucket": "bucket", "after": cursor }));
+    assert_eq!(list_field(&copies, "status"), json!([200, 404]));
+    assert_eq!(copies["requests"][0]["source"], "alias/a b");
+    assert!(!copies.to_string().contains("5ec2e7"), "{copies}");
+    let all = list_requests(cluster, json!({ "bucket": "other", "after": cursor }));
+    assert_eq!(all["requests"][2]["source"], "absent/a");
+}
+
+#[test]
 fn an_unknown_key_is_found_by_its_id_but_shown_shortened() {
     let cluster = &mut create_cluster();
     let id = "GK31c2f218a2e44f485b94239e";

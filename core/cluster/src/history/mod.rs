@@ -83,10 +83,30 @@ pub struct RequestFacts {
     pub bucket_id: Option<BucketId>,
     pub bucket: String,
     pub key: Vec<u8>,
+    /// Boxed, because few requests have one, and the trace keeps the facts of all.
+    pub source: Option<Box<RequestSource>>,
     /// Whether the access key has really signed the request. Anybody can send its ID.
     pub is_verified: bool,
+    /// Whether the signature was made with the secret from before the key's rotation.
+    pub has_previous_secret: bool,
     /// Also with the status 200, if a part of the request has failed.
     pub failure: Option<Box<RequestFailure>>,
+}
+
+/// Another object than its target that a request reads: the source of a copy, or the page that a
+/// website sends in place of the requested one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RequestSource {
+    pub bucket_id: Option<BucketId>,
+    pub bucket: String,
+    pub key: Vec<u8>,
+}
+
+impl RequestSource {
+    /// `BUCKET/KEY`.
+    pub fn format_path(&self) -> String {
+        format!("{}/{}", self.bucket, String::from_utf8_lossy(&self.key))
+    }
 }
 
 /// Why a request has failed, for the operator. No text has a secret, a signature, a query or a

@@ -22,7 +22,7 @@ use mews_http::reject::Reject;
 
 pub use self::traffic::{KeyCounts, KeyTraffic};
 use crate::{
-    history::{RequestFacts, RequestFailure},
+    history::{RequestFacts, RequestFailure, RequestSource},
     task::TransferredBytes,
 };
 
@@ -53,6 +53,15 @@ pub const REFUSED_LABEL: &str = "Refused";
 /// The memory of an allocation, with the allocator's header and padding.
 fn measure_allocation(capacity: usize) -> usize {
     if capacity == 0 { 0 } else { (capacity + 8).next_multiple_of(16).max(32) }
+}
+
+fn cut_long_names(bucket: &mut String, key: &mut Vec<u8>) {
+    if bucket.len() > NAME_BYTES_MAX {
+        *bucket = [&bucket[..bucket.floor_char_boundary(NAME_BYTES_MAX)], "…"].concat();
+    }
+    if key.len() > NAME_BYTES_MAX {
+        *key = [&key[..NAME_BYTES_MAX], "…".as_bytes()].concat();
+    }
 }
 
 /// How a request was answered.
@@ -97,12 +106,10 @@ impl TraceEntry {
     }
 
     fn cut_long_names(&mut self) {
-        let RequestFacts { bucket, key, .. } = &mut self.facts;
-        if bucket.len() > NAME_BYTES_MAX {
-            *bucket = [&bucket[..bucket.floor_char_boundary(NAME_BYTES_MAX)], "…"].concat();
-        }
-        if key.len() > NAME_BYTES_MAX {
-            *key = [&key[..NAME_BYTES_MAX], "…".as_bytes()].concat();
+        let RequestFacts { bucket, key, source, .. } = &mut self.facts;
+        cut_long_names(bucket, key);
+        if let Some(source) = source {
+            cut_long_names(&mut source.bucket, &mut source.key);
         }
     }
 
@@ -113,6 +120,10 @@ impl TraceEntry {
         let mut bytes = measure_allocation(size_of::<(u64, Self, [usize; 2])>());
         bytes += measure_allocation(key.capacity());
         bytes += [actor_id, actor_name, client, bucket].map(measure_text).iter().sum::<usize>();
+        if let Some(RequestSource { bucket, key, .. }) = self.facts.source.as_deref() {
+            bytes += measure_allocation(size_of::<RequestSource>());
+            bytes += measure_text(bucket) + measure_allocation(key.capacity());
+        }
         if let Some(RequestFailure { reason, advice, unknown_key, .. }) = failure.as_deref() {
             bytes += measure_allocation(size_of::<RequestFailure>());
             bytes += [reason, advice, unknown_key].map(measure_text).iter().sum::<usize>();
@@ -166,10 +177,16 @@ impl TraceFilter {
                 || *key == facts.actor_name
                 || (unknown.len() >= ID_PREFIX_MIN && key.starts_with(unknown))
         };
-        let has_bucket_id = self.bucket_id.is_some() && self.bucket_id == facts.bucket_id;
+        let source = facts.source.as_deref();
         (facts.failure.is_some() || !self.is_failed)
             && self.access_key.as_ref().is_none_or(is_key)
-            && self.bucket.as_ref().is_none_or(|name| has_bucket_id || *name == facts.bucket)
+            && (self.matches_bucket(facts.bucket_id, &facts.bucket)
+                || source.is_some_and(|it| self.matches_bucket(it.bucket_id, &it.bucket)))
+    }
+
+    fn matches_bucket(&self, id: Option<BucketId>, name: &str) -> bool {
+        let has_id = id.is_some() && id == self.bucket_id;
+        self.bucket.as_ref().is_none_or(|wanted| has_id || wanted == name)
     }
 }
 

@@ -12,6 +12,7 @@ use crate::{
     access::{self, AccessCheck, AccessGrant},
     call::{Response, S3Call},
     error::{Code, S3Error, no_such_bucket},
+    history,
     object::get,
     request::{Operation, copy_source::parse},
     resharding,
@@ -42,6 +43,8 @@ pub(crate) async fn resolve_and_authorize(
 ) -> Result<ResolvedSource, S3Error> {
     let header = call.request.header("x-amz-copy-source").unwrap_or_default();
     let source = parse(header, &cx.view().config)?;
+    // The lookup may fail, and the request has tried to read the source all the same.
+    history::set_source(cx, None, &source.bucket, &source.key);
     let mut bucket = if source.bucket == call.bucket().name {
         call.bucket().clone()
     } else {
@@ -50,7 +53,11 @@ pub(crate) async fn resolve_and_authorize(
         let found = find_or_confirm(cx, key, name, |found| found.permissions.read).await?;
         found.ok_or_else(|| no_such_bucket(&source.bucket))?
     };
-    bucket.ignores_policy = call.bucket().ignores_policy && bucket.id == call.bucket().id;
+    let is_same_bucket = bucket.id == call.bucket().id;
+    bucket.ignores_policy = call.bucket().ignores_policy && is_same_bucket;
+    // The console names the source's bucket by its ID.
+    let name = if is_same_bucket { &call.bucket().name } else { &source.bucket };
+    history::set_source(cx, Some(bucket.id), name, &source.key);
     let header = (&call.request, "x-amz-source-expected-bucket-owner");
     access::check_owner(cx, header, Some(&bucket), RowSource::Quorum).await?;
     if bucket.is_in_transit(&source.key) {

@@ -172,8 +172,11 @@ fn authenticate_request(
     // Not earlier: an unknown ID may be a secret in the wrong place.
     cx.set_actor(ActorKind::Client, claim.key_id(), &key.name.value);
     let verified = verify_with_any_secret(cx, request, claim, &key);
-    cx.with_facts(|facts| facts.is_verified = verified.is_ok());
-    let verified = verified?;
+    cx.with_facts(|facts| {
+        facts.is_verified = verified.is_ok();
+        facts.has_previous_secret = matches!(verified, Ok((_, UsedSecret::Previous)));
+    });
+    let (verified, _) = verified?;
     if let Some(form) = &request.form {
         form.check_policy()?;
     }
@@ -195,17 +198,24 @@ fn explain_missing_key(cx: &Cx, id: &str, tombstone: Option<&Stored>) -> Result<
     Ok(Refusal::DeletedKey)
 }
 
+enum UsedSecret {
+    Current,
+    /// The one from before a rotation, during its overlap.
+    Previous,
+}
+
 fn verify_with_any_secret(
     cx: &Cx,
     request: &Request,
     claim: &SignatureClaim,
     key: &AccessKeyRow,
-) -> Result<VerifiedRequest, S3Error> {
-    claim.verify(key.current_secret(), request).or_else(|error| {
+) -> Result<(VerifiedRequest, UsedSecret), S3Error> {
+    let by_current = claim.verify(key.current_secret(), request);
+    by_current.map(|verified| (verified, UsedSecret::Current)).or_else(|error| {
         let mut secrets = vec![key.current_secret()];
         if let Some((previous, _)) = key.previous_secret(cx.expiry_time().date()) {
             if let Ok(verified) = claim.verify(previous, request) {
-                return Ok(verified);
+                return Ok((verified, UsedSecret::Previous));
             }
             secrets.push(previous);
         }

@@ -16,6 +16,7 @@ use crate::{
     call::{Response, S3Call},
     dispatch::run_operation,
     error::{Code, S3Error},
+    history,
     object::{get, meta::REDIRECT_HEADER},
     request::{KEY_MAX, Operation, Request, decode_path},
     serve::answer::log_error,
@@ -79,11 +80,11 @@ impl PageRequest {
 
     /// Returns the object at the path.
     async fn serve_requested_key(&mut self, cx: &Cx) -> Result<Response, S3Error> {
-        let key = self.resolve_index(self.requested_key.clone());
+        let key = resolve_index(&self.website, self.requested_key.clone());
         let is_folder = key != self.requested_key;
         match self.serve_object(cx, key).await {
             Err(error) if error.code == Code::NoSuchKey && !is_folder => {
-                let index = self.resolve_index([&self.requested_key, &b"/"[..]].concat());
+                let index = resolve_index(&self.website, [&self.requested_key, &b"/"[..]].concat());
                 if self.has_object(cx, index).await? {
                     Ok(self.redirect_to_folder())
                 } else {
@@ -104,21 +105,17 @@ impl PageRequest {
         if status >= 400 {
             self.call.request.remove_conditions();
         }
-        let key = self.resolve_index(key);
+        let key = resolve_index(&self.website, key);
         Ok(with_status(self.serve_object(cx, key).await?, status))
-    }
-
-    /// The key of the object to serve: for a folder, its index document.
-    fn resolve_index(&self, mut key: Vec<u8>) -> Vec<u8> {
-        if key.is_empty() || key.ends_with(b"/") {
-            key.extend_from_slice(self.website.index.as_bytes());
-        }
-        key
     }
 
     async fn serve_object(&mut self, cx: &Cx, key: Vec<u8>) -> Result<Response, S3Error> {
         if key.len() > KEY_MAX {
             return Err(S3Error::new(Code::KeyTooLongError, "The path is too long."));
+        }
+        if cx.with_facts(|facts| facts.key != key) {
+            let bucket = self.call.bucket();
+            history::set_source(cx, Some(bucket.id), &bucket.name, &key);
         }
         self.call.request.key = Some(key);
         let result = Box::pin(run_operation(cx, &self.call)).await;
@@ -208,6 +205,14 @@ impl PageRequest {
             }
         }
     }
+}
+
+/// The key of the object to serve: for a folder, its index document.
+pub(super) fn resolve_index(website: &Website, mut key: Vec<u8>) -> Vec<u8> {
+    if key.is_empty() || key.ends_with(b"/") {
+        key.extend_from_slice(website.index.as_bytes());
+    }
+    key
 }
 
 fn find_redirect<V: AsRef<[u8]>>(headers: &[(impl AsRef<str>, V)]) -> Option<Vec<u8>> {

@@ -11,7 +11,7 @@ use mews_http::{RequestHead, ResponseHead};
 
 use super::{
     page::{self, ErrorPage},
-    page_request::PageRequest,
+    page_request::{PageRequest, resolve_index},
 };
 use crate::{
     call::{Body, Response},
@@ -119,11 +119,14 @@ async fn handle_request(
 }
 
 fn record_target(cx: &Cx, site: &Site, visit: &RequestLog) {
+    let path = visit.path.strip_prefix('/').unwrap_or(&visit.path);
+    let key = resolve_index(&site.website, percent_encoding::percent_decode_str(path).collect());
     cx.with_facts(|facts| {
         facts.bucket_id = Some(site.bucket.id);
         facts.bucket = site.bucket.name.clone();
-        facts.key =
-            percent_encoding::percent_decode_str(visit.path.trim_start_matches('/')).collect();
+        facts.key = key;
+        // A stale read repeats the request.
+        facts.source = None;
     });
 }
 

@@ -2,6 +2,7 @@
 
 mod alerts;
 mod apply;
+mod audit;
 mod bad_days;
 mod buckets;
 mod cluster;
