@@ -168,6 +168,23 @@ fn minio_inventory() -> Inventory {
 }
 
 #[test]
+fn service_account_is_named_after_its_user_unless_the_cluster_has_it() {
+    let account =
+        serde_json::json!({ "parent": "root", "name": "laptop", "secretKey": "a-secret" });
+    let export =
+        IamExport([("svcaccts.json".to_owned(), serde_json::json!({ "A": account }))].into());
+    let [mut source, mut target] = [(); 2].map(|()| {
+        let mut inventory = Inventory::default();
+        export.add_to_inventory(&mut inventory, "root", &[]);
+        inventory
+    });
+    let plan = plan_changes(&mut source, &Inventory::default(), false);
+    assert_eq!(planned_lines(&plan)[0], "+ key A (root/laptop)");
+    target.keys[0].name = "laptop".to_owned();
+    assert_eq!(planned_lines(&plan_changes(&mut source, &target, true)), [""; 0]);
+}
+
+#[test]
 fn users_of_minio_keep_their_secrets_and_exactly_their_permissions() {
     let mut source = minio_inventory();
     let secret =
@@ -179,9 +196,9 @@ fn users_of_minio_keep_their_secrets_and_exactly_their_permissions() {
         "+ key alice (alice)",
         "~ key alice: allow to create buckets",
         "+ key bob (bob)",
-        "+ key ALICESVC00000000000 (ALICESVC00000000000)",
+        "+ key ALICESVC00000000000 (alice/ALICESVC00000000000)",
         "~ key ALICESVC00000000000: allow to create buckets",
-        "+ key ROOTSVC000000000000 (ROOTSVC000000000000)",
+        "+ key ROOTSVC000000000000 (minioroot/ROOTSVC000000000000)",
         "+ bucket logs",
         "~ bucket logs: allow alice to read, write, own",
         "~ bucket logs: allow bob to read, write, own",

@@ -50,6 +50,7 @@ enum KeyCommand {
     Set(KeySet),
     Rotate(KeyRotate),
     Delete(delete::KeyDelete),
+    DeleteExpired(delete::KeyDeleteExpired),
     Allow(KeyAllow),
     Deny(KeyDeny),
     SetQuotas(KeySetQuotas),
@@ -242,6 +243,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             Output::parse(json, if args.env { show_shell_exports } else { show_rotated_key })
         }
         KeyCommand::Delete(args) => delete::run_delete(client, args),
+        KeyCommand::DeleteExpired(args) => delete::run_delete_expired(client, args),
         KeyCommand::Allow(args) => set_create_bucket(client, &args.key, true, args.create_bucket),
         KeyCommand::Deny(args) => set_create_bucket(client, &args.key, false, args.create_bucket),
         KeyCommand::SetQuotas(KeySetQuotas { key, max_size, max_objects }) => {

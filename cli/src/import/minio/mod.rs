@@ -351,7 +351,8 @@ impl IamExport {
         };
         let name = account["name"].as_str().filter(|name| !name.is_empty());
         let mut key = InventoryKey {
-            name: name.unwrap_or(&id).to_owned(),
+            // Keys have no parents, so only the name tells whose account this is.
+            name: format!("{parent}/{}", name.unwrap_or(&id)),
             id,
             secret: to_text(&account["secretKey"]),
             expiration: expiration.map(str::to_owned),

@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
+use serde_json::json;
+
 use super::CliRunner;
+use crate::admin;
 
 test_both_daemons! {
     keys_are_created_and_shown,
@@ -11,6 +14,8 @@ test_both_daemons! {
     import_minio_needs_both_credentials,
     saved_credentials_follow_their_key,
     keys_are_deleted_permanently_after_confirmation,
+    deletion_of_a_user_lists_its_service_accounts_and_keeps_them,
+    only_expired_keys_are_deleted_after_confirmation,
 }
 
 fn keys_are_created_and_shown(binary: &Path) {
@@ -76,6 +81,36 @@ fn keys_are_deleted_permanently_after_confirmation(binary: &Path) {
     cli.expect_err(&["key", "info", "foreign"], 1, "no access key matches foreign");
     let again = ["key", "import", "AKIAIOSFODNN7EXAMPLE", "a-foreign-secret"];
     cli.expect_err(&again, 1, "never");
+}
+
+fn deletion_of_a_user_lists_its_service_accounts_and_keeps_them(binary: &Path) {
+    let cli = &CliRunner::start(binary);
+    for (id, name) in [("dev", "ann"), ("A", "dev/laptop"), ("B", "ann/ci"), ("C", "dev2/laptop")] {
+        cli.run_ok(&["key", "import", id, "a-foreign-secret", "--name", name]);
+    }
+    let expected = "\
+Deleted dev (ann).
+These keys are named after a deleted key, and remain. To delete them too:
+  mews key delete A    # dev/laptop
+  mews key delete B    # ann/ci
+";
+    assert_eq!(cli.run_ok(&["key", "delete", "ann", "--yes"]), expected);
+    cli.expect(&["key", "info", "B"], "ann/ci");
+    let said = cli.run_ok(&["key", "delete", "dev/laptop", "--yes"]);
+    assert_eq!(said, "Deleted A (dev/laptop).\n");
+}
+
+fn only_expired_keys_are_deleted_after_confirmation(binary: &Path) {
+    let cli = &CliRunner::start(binary);
+    cli.run_ok(&["key", "create", "valid", "--expires-in", "1h"]);
+    cli.expect(&["key", "delete-expired"], "No access key has expired.");
+    cli.run_ok(&["key", "import", "OLD", "a-foreign-secret", "--name", "old"]);
+    let change = json!({ "expiration": "2020-01-01T00:00:00Z" });
+    admin::call_ok(&cli.daemon, "POST UpdateKey?id=OLD", Some(change));
+    cli.expect_err(&["key", "delete-expired"], 2, "OLD (old), expired at 2020-01-01T00:00:00Z\n");
+    cli.expect(&["key", "delete-expired", "--yes"], "Deleted OLD (old).");
+    let left = cli.run_ok(&["key", "list"]);
+    assert!(left.contains("valid") && left.contains("quickstart") && !left.contains("OLD"));
 }
 
 fn saved_credentials_follow_their_key(binary: &Path) {
