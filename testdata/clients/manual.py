@@ -9,6 +9,7 @@ import shutil
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
+from manual_audits import follow_audits, take_audit_blocks
 from manual_examples import EXAMPLES
 from manual_machine import README, Network, Page, create_token, find_token, follow_all, list_samples, start_without_invitations, wait_until
 from manual_offsite import follow_rclone_copy, follow_restic_copy
@@ -71,6 +72,7 @@ def follow_access(home):
     home.write("cluster.toml", page.take("[buckets.", "toml"))
     home.run(page.take("mews apply"))
     home.run("mews bucket info photos", expect="reader")
+    take_audit_blocks(page)
     page.assert_all_taken()
 
 
@@ -97,6 +99,7 @@ def follow_references(home):
     home.run(Page("admin-api.md").take("Authorization"), expect='"storageNodes"')
     page = Page("alerts.md")
     home.run(page.take("metrics alerts"))
+    take_audit_blocks(page)
     page.assert_all_taken()
 
 
@@ -130,6 +133,7 @@ def follow_undo(home):
     # manual_disasters.py runs these.
     for part in ("--since 2h", "mewsd export"):
         page.take(part)
+    take_audit_blocks(page)
     page.assert_all_taken()
 
 
@@ -292,6 +296,6 @@ def follow_cluster(folder, programs):
 check_comparison()
 follow_all(
     follow_single_node_pages, follow_websites, follow_configuration_file, follow_tutorial, follow_restic_copy, follow_rclone_copy, follow_cluster,
-    *EXAMPLES,
+    follow_audits, *EXAMPLES,
 )
 assert_all_compared(list_samples())

@@ -143,11 +143,14 @@ pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
 }
 
 /// Calls that grant more access than their names suggest.
-const BROAD_CALLS: [(&str, &str); 4] = [
+const BROAD_CALLS: [(&str, &str); 7] = [
     ("RotateKey", "can get a secret for any access key"),
     ("GetKeyInfo", "can read all secret keys; GetKeyInfoWithoutSecret cannot"),
     ("CreateAdminToken", "can get any other scope"),
     ("UpdateAdminToken", "can get any other scope"),
+    ("AllowBucketKey", "can give any access key all permissions on any bucket"),
+    ("UpdateBucket", "can make any bucket public"),
+    ("CreateInvitation", "can add a node, which gets all objects and secret keys"),
 ];
 
 fn parse_scope(text: &str) -> Result<Vec<String>, Failure> {
@@ -248,6 +251,16 @@ a1b2   monitoring                            2026-11-30T01:02:03Z  never    GetC
 -      admin_token (from the configuration)  -                     never    *
 ";
         assert_eq!(show_tokens(sample(&answer)).render(Screen::default()), expected);
+    }
+
+    #[test]
+    fn the_manual_names_each_call_that_causes_a_warning() {
+        let page = include_str!("../../../core/docs/access.md");
+        let rows = Vec::from_iter(page.lines().filter(|line| line.starts_with("| `")));
+        for (name, _) in BROAD_CALLS {
+            assert!(call::Call::from_name(name).is_some(), "{name} is no call");
+            assert!(rows.iter().any(|row| row.contains(&format!("`{name}`"))), "no row has {name}");
+        }
     }
 
     #[test]
