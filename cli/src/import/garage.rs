@@ -26,9 +26,9 @@ use crate::{
             grant::{Grant, Permissions},
             inventory::{Inventory, InventoryBucket, KeyStatement},
             options::TransferOptions,
-            setting::{CORS, LIFECYCLE, POLICY, SettingKind, WEBSITE, list_imported_kinds},
+            setting::{CORS, LIFECYCLE, SettingKind, WEBSITE, list_imported_kinds},
             source::ObjectSource,
-            statement::{ARN_PREFIX, limits_website},
+            statement::ARN_PREFIX,
         },
         read::{
             admin::{AdminResponses, UnreadableItem, fetch_readable, parse_listed_bucket},
@@ -156,9 +156,7 @@ fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), Strin
     bucket.features.has_attributes = !is_garage;
     bucket.features.hides_tags = false;
     bucket.features.hides_locks = false;
-    let is_all_public = bucket.public_prefixes.as_ref().is_some_and(Vec::is_empty);
-    bucket.has_limited_website =
-        !is_all_public && bucket.find_setting(POLICY).is_some_and(limits_website);
+    bucket.has_limited_website = bucket.find_access().has_limited_website();
     if is_garage {
         bucket.ignore_public_acls();
         limit_partial_grants(bucket);
@@ -222,7 +220,10 @@ fn limit_partial_grants(bucket: &mut InventoryBucket) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transfer::{model::setting::ACCESS_BLOCK, plan::policy::finish_policy};
+    use crate::transfer::{
+        model::setting::{ACCESS_BLOCK, POLICY},
+        plan::policy::finish_policy,
+    };
 
     /// Imports a bucket whose only key may write and own it, but not read. `info` is its
     /// `GetBucketInfo`.

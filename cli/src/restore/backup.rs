@@ -133,7 +133,7 @@ impl RunReader<'_> {
         let files = Rc::new(self.locate_files(state));
         let mut bucket = convert_state(state);
         bucket.object_source = Some(ObjectSource::Files(files.clone()));
-        bucket.audience = Some(bucket.find_audience());
+        bucket.former_readers = Some(bucket.find_access().find_readers());
         // Without the bucket's settings, it is unknown whether the ACLs of its objects had any
         // effect.
         bucket.features.has_acls = !self.run.is_rebuilt;
@@ -210,14 +210,14 @@ impl RunReader<'_> {
         let earlier = read_earlier_runs(self.folder, self.run.record.number)?.map(|run| {
             let run = run?;
             let same = run.buckets.iter().find(|other| other.folder == state.folder)?;
-            let audience = convert_state(same).find_audience();
+            let readers = convert_state(same).find_access().find_readers();
             Some(exposure::EarlierState {
                 run: run.number,
-                audience,
+                readers,
                 is_listed: same.objects.is_some(),
             })
         });
-        exposure::withhold_new_audience(bucket, earlier, self.args.wants_access());
+        exposure::withhold_new_readers(bucket, earlier, self.args.wants_access());
         Ok(())
     }
 

@@ -1,19 +1,17 @@
 //! Finds two cases in which a restore would show objects to readers who never had them, although it
 //! gives no more access than the backup has: a run with outdated objects, and a reused name.
-//!
-//! An *audience* is the access that the public has to a bucket.
 
 use mews_admin_api::api::BucketCreator;
+use mews_domain::bucket::readers::Readers;
 
 use crate::transfer::model::{
-    audience::Audience, grant::Grant, inventory::InventoryBucket, setting::POLICY,
-    statement::has_deny,
+    grant::Grant, inventory::InventoryBucket, setting::POLICY, statement::has_deny,
 };
 
 /// A bucket in a run before the restored one.
 pub struct EarlierState {
     pub run: u64,
-    pub audience: Audience,
+    pub readers: Readers,
     /// Whether that run has listed all objects of the bucket.
     pub is_listed: bool,
 }
@@ -28,30 +26,30 @@ pub struct EarlierState {
 /// `earlier` has the bucket in each earlier run, the newest first, and `None` for a run that is
 /// damaged or lacks the bucket. Without `wants_access`, the restore gives no public access anyway,
 /// but its objects must still stay out of a bucket that is public now.
-pub fn withhold_new_audience(
+pub fn withhold_new_readers(
     bucket: &mut InventoryBucket,
     earlier: impl Iterator<Item = Option<EarlierState>>,
     wants_access: bool,
 ) {
-    let Some(audience) = &bucket.audience else { return };
+    let Some(readers) = &bucket.former_readers else { return };
     let mut was_as_public = true;
     let mut listing_run = None;
     for state in earlier {
-        let former = state.as_ref().map_or_default(|state| state.audience.clone());
-        was_as_public &= audience.describe_gains(&former).is_empty();
+        let former = state.as_ref().map_or_default(|state| state.readers.clone());
+        was_as_public &= readers.list_public_gains(&former).is_empty();
         listing_run = state.filter(|state| state.is_listed).map(|state| state.run);
         if listing_run.is_some() {
             break;
         }
     }
     if listing_run.is_none() {
-        was_as_public &= audience.describe_gains(&Audience::default()).is_empty();
+        was_as_public &= readers.list_public_gains(&Readers::default()).is_empty();
     }
     if was_as_public {
         return;
     }
-    bucket.audience = Some(Audience::default());
-    bucket.is_audience_final = true;
+    bucket.former_readers = Some(Readers::default());
+    bucket.is_limit_final = true;
     if !wants_access {
         return;
     }
@@ -107,17 +105,17 @@ mod tests {
         ] {
             let mut bucket =
                 InventoryBucket { public_prefixes: Some(Vec::new()), ..Default::default() };
-            let public = bucket.find_audience();
-            bucket.audience = Some(public.clone());
+            let public = bucket.find_access().find_readers();
+            bucket.former_readers = Some(public.clone());
             let earlier = runs.chars().map(|letter| {
                 let was_public = letter.eq_ignore_ascii_case(&'p');
-                let audience = if was_public { public.clone() } else { Audience::default() };
-                let state = EarlierState { run: 1, audience, is_listed: letter.is_uppercase() };
+                let readers = if was_public { public.clone() } else { Readers::default() };
+                let state = EarlierState { run: 1, readers, is_listed: letter.is_uppercase() };
                 (letter != '-').then_some(state)
             });
-            withhold_new_audience(&mut bucket, earlier, true);
+            withhold_new_readers(&mut bucket, earlier, true);
             assert_eq!(bucket.public_prefixes.is_some(), stays_public, "{runs}");
-            assert_eq!(bucket.is_audience_final, !stays_public, "{runs}");
+            assert_eq!(bucket.is_limit_final, !stays_public, "{runs}");
         }
     }
 

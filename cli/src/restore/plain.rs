@@ -11,6 +11,7 @@ use std::{
 use mews_backup::Folder;
 use mews_base::shell::quote;
 use mews_domain::bucket::name;
+use mews_domain::bucket::readers::Readers;
 
 use super::{
     args::RestoreArgs,
@@ -21,7 +22,6 @@ use crate::{
     admin::prefix::warn_of_odd_prefixes,
     failure::Failure,
     transfer::model::{
-        audience::Audience,
         inventory::{Inventory, InventoryBucket},
         source::{FileBucket, FileOrigin, ObjectSource},
     },
@@ -53,7 +53,7 @@ pub fn read_plain_folder(args: &RestoreArgs) -> Result<FolderContents, Failure> 
         object_source: Some(ObjectSource::Files(Rc::new(files))),
         // The files must stay private, unless `--to` shows that they are meant for this very
         // bucket.
-        audience: if args.to.is_some() { None } else { Some(Audience::default()) },
+        former_readers: if args.to.is_some() { None } else { Some(Readers::default()) },
         ..InventoryBucket::default()
     });
     Ok(FolderContents { kind: FolderKind::Plain, inventory, consent: find_consent(args, None) })

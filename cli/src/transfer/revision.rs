@@ -65,9 +65,11 @@ fn revise_survey(
     let existing = session.find_target_bucket(position).map_or(&[][..], |it| &it.settings);
     let settings = session.plan_settings(position, existing);
     let tally = &survey.objects.tally;
-    let may_change_acls = session.source.buckets[position].features.has_acls
+    let has_access_attributes = session.source.buckets[position].features.has_acls
+        || session.reviews[position].has_deciding_tags();
+    let may_give_access = has_access_attributes
         && (tally.copied.count > 0 || tally.updated.count > 0 || !tally.omitted.is_empty());
-    if may_change_acls || settings.features != survey.settings.features {
+    if may_give_access || settings.features != survey.settings.features {
         *survey = repeat_survey(session, position)?;
     } else {
         survey.settings = settings;

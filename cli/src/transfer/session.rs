@@ -18,8 +18,9 @@ use super::{
     },
     plan::{
         TransferPlan,
-        access::{AccessReview, review_plan},
+        access::review_plan,
         changes::plan_changes,
+        review::AccessReview,
         settings::{SettingsPlan, TargetFeatures, plan_settings},
     },
     read::{
@@ -176,9 +177,8 @@ impl<'a> Session<'a> {
 
     /// Plans the settings of a bucket, whose counterpart in the cluster has the `existing` ones.
     pub(super) fn plan_settings(&self, position: usize, existing: &[Setting]) -> SettingsPlan {
-        let has_objects =
-            self.find_target_bucket(position).is_some_and(InventoryBucket::may_have_objects);
-        plan_settings(&self.source.buckets[position], existing, has_objects, &self.plan)
+        let target = self.find_target_bucket(position);
+        plan_settings(&self.source.buckets[position], existing, target, &self.plan)
     }
 
     /// Describes the copy of a bucket's objects into the cluster's bucket with the ID `id`, to

@@ -156,6 +156,7 @@ fn describe_parameter(call: Call, name: &str) -> Value {
         "limit" => ("Maximum number of items.", "integer"),
         "skipDamaged" => ("Name the keys with a damaged record, instead of failing.", "boolean"),
         "showSecretKey" => ("Include the secret key.", "boolean"),
+        "showWays" => ("Search all buckets for access that needs no permission.", "boolean"),
         "showUsage" => ("Ask the nodes what uses their space.", "boolean"),
         "globalAlias" => ("Global alias.", "string"),
         "bucketId" => ("Bucket ID.", "string"),

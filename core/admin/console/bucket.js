@@ -17,11 +17,11 @@ const prefixLines = (value) => value.split(/\r?\n/).filter(Boolean);
 
 const input = (name, value, properties) => h("input", { name, value: value ?? "", autocomplete: "off", ...properties });
 
-/** What stays public after a change that has closed one way. */
-function remainingAccess(before, after) {
-  const { openings } = after.publicAccess;
+/** What stays public after a change that has closed one way, or all that it can close. */
+function remainingAccess(before, after, isClosingAll) {
+  const ways = after.ways.filter(({ who, setting }) => who === "anybody" && setting !== "objectAcl");
   const hasClosed = (before.publicRead.enabled && !after.publicRead.enabled) || (before.websiteAccess && !after.websiteAccess);
-  return hasClosed ? openings.map(({ text }) => text).join("; ") : "";
+  return hasClosed || isClosingAll ? ways.map(({ text }) => text).join("; ") : "";
 }
 
 /** For the fields of UpdateBucket that a form replaces as a whole: the field of GetBucketInfo that fills the form. */
@@ -37,7 +37,7 @@ function edit(context, bucket, title, body, changes, action = "Save") {
       }
       return update;
     });
-    remaining = remainingAccess(bucket, changed);
+    remaining = remainingAccess(bucket, changed, update.closePublicAccess);
   };
   return dialog({ title, body, action, submit }).then((saved) => {
     if (!saved) return;
@@ -56,7 +56,10 @@ function keys(context, bucket) {
     { label: "Permissions", cell: (key) => h("span", { class: "row" }, grantButtons(context, key, bucket, key)) },
   ];
   const add = () => addGrant(context, { bucket });
-  return section("Access keys", table(columns, bucket.keys, { empty: "No access keys have access to this bucket yet." }),
+  const ways = bucket.ways.filter(({ who }) => who === "key" || who === "permittedKeys");
+  const empty = ways.length > 0 ? "No access keys have permissions on this bucket." : "No access keys have access to this bucket yet.";
+  return section("Access keys", table(columns, bucket.keys, { empty }),
+    ways.length > 0 && [h("p", {}, "Apart from permissions:"), h("ul", {}, ways.map(({ text }) => h("li", {}, text)))],
     permits("AllowBucketKey") && button("Grant access", add));
 }
 
@@ -82,8 +85,10 @@ function editPublicAccess(context, bucket) {
 }
 
 function publicAccess(context, bucket) {
-  const { openings, objectAcls } = bucket.publicAccess;
-  const notes = [...openings.map(({ text }) => text), ...(objectAcls ? ["objects with their own public ACL are readable"] : [])];
+  const limitedSites = bucket.publicAccess.openings.filter(({ isLimited }) => isLimited);
+  // The badge tells of the ACLs of a private bucket, and the section of the keys has their ways.
+  const isWide = ({ who, setting }) => (who === "anybody" || who === "everyKey") && (setting !== "objectAcl" || bucket.publicAccess.isPublic);
+  const notes = [...bucket.ways.filter(isWide), ...limitedSites].map(({ text }) => text);
   const state = [audience(bucket), notes.length > 0 && h("ul", {}, notes.map((text) => h("li", {}, text)))];
   return setting("Public access", state, offerUpdate("Change"), () => editPublicAccess(context, bucket));
 }

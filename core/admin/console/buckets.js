@@ -34,10 +34,18 @@ export function isGranted({ grants }, permission, key) {
   return grants.permissions[permission] || grants.prefixes.some((grant) => grant[permission] && key.startsWith(grant.prefix));
 }
 
-/** Who can read a bucket without an access key. */
+/** Who can read a bucket without a permission. */
 export function audience(bucket) {
   const { isPublic, openings } = bucket.publicAccess;
-  if (!isPublic) return badge("private");
+  if (!isPublic) {
+    const { ways } = bucket;
+    const isOpenTo = (grantee) => ways.some(({ who, setting }) => who === grantee && setting !== "objectAcl");
+    if (isOpenTo("anybody")) return badge("public with conditions", "warning");
+    if (isOpenTo("everyKey")) return badge("open to every key", "warning");
+    const hasObjectAcls = ways.some(({ setting }) => setting === "objectAcl");
+    return [badge("private"), hasObjectAcls && h("small", { class: "hint block" }, "except objects with a public ACL"),
+      (isOpenTo("key") || isOpenTo("permittedKeys")) && h("small", { class: "hint block" }, "some keys by policy")];
+  }
   if (openings.length > 1) return badge("public", "warning");
   if (openings[0].setting === "website") return badge("public as a website", "warning");
   return badge(openings[0].setting === "prefixes" && bucket.publicRead.prefixes.length > 0 ? "partly public" : "public", "warning");

@@ -176,12 +176,21 @@ function loadTraffic(context, keys) {
   return { column: { label: "Traffic", cell: ({ accessKeyId }) => cells.get(accessKeyId) }, note };
 }
 
-function keyTable(context, keys, traffic) {
+/** The ways in which a key has access without a permission, apart from those that need no key. */
+function listWays(key, buckets) {
+  const isOwn = (bucket) => ({ who, accessKeyId, setting }) => (who === "everyKey" && setting !== "objectAcl") || accessKeyId === key.accessKeyId
+    || (who === "permittedKeys" && key.buckets.some(({ id }) => id === bucket.id));
+  return buckets.flatMap((bucket) => bucket.ways.filter(isOwn(bucket))
+    .map(({ text }) => h("li", {}, link(bucketName(bucket), `#/bucket/${bucket.id}`), `: ${text}`)));
+}
+
+function keyTable(context, keys, buckets, traffic) {
   const grantsOf = (key) => {
     const items = nameBuckets(key).toSorted((a, b) => a.name.localeCompare(b.name)).flatMap((bucket) => {
       const buttons = grantButtons(context, key, bucket, bucket);
       return buttons.length > 0 ? [h("li", { class: "row" }, link(bucket.name, `#/bucket/${bucket.id}`), buttons)] : [];
     });
+    items.push(...listWays(key, buckets));
     if (key.permissions.createBucket) items.push(h("li", {}, "can create buckets"));
     return items.length > 0 ? h("ul", { class: "grants" }, items) : "none";
   };
@@ -258,7 +267,7 @@ export async function show(context) {
   const traffic = permits("*") ? loadTraffic(context, keys) : null;
   return [
     h("div", { class: "heading" }, h("h1", {}, "Keys"), permits("CreateKey") && button("Create an access key", () => create(context, buckets.sort(byName), keys), { class: "primary" })),
-    keyTable(context, keys, traffic),
+    keyTable(context, keys, buckets, traffic),
     traffic?.note,
     tokens(context, all, current.id),
   ];

@@ -1,6 +1,6 @@
 //! Calls about buckets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mews_admin_api::api::{
     self, CreateBucketRequest, ErrorCode, NewPublicRead, NewQuotas, UpdateBucketRequest,
@@ -26,9 +26,11 @@ use mews_domain::{
     cors as config, key, policy,
     upload::{self, OpenUploadTotals},
 };
-use mews_s3::request::acl::canned_name;
-use mews_store::table::access::{
-    AccessKeyRow, BucketRow, CorsRule, Permissions, PublicRead, Quotas, Versioning,
+use mews_s3::request::{acl::canned_name, lock::mode_name};
+use mews_store::table::{
+    access::{AccessKeyRow, BucketRow, CorsRule, Permissions, PublicRead, Quotas, Versioning},
+    event::NotificationRule,
+    lock::{DefaultRetention, Period},
 };
 use serde_json::Value;
 
@@ -37,6 +39,7 @@ use crate::{
     lifecycle,
     query::{AdminQuery, Pagination},
     row,
+    ways::BucketWays,
     website::{self, WebsiteChange},
 };
 
@@ -57,7 +60,7 @@ pub(super) fn group_by_bucket(keys: &KeysById) -> BTreeMap<BucketId, KeysOfBucke
 }
 
 fn describe_public_access(view: &View, bucket: &BucketRow) -> api::PublicAccessResp {
-    let public = PublicAccess::of(bucket, &view.config);
+    let public = PublicAccess::of(bucket, view.config.allow_public_access);
     let describe = |opening: &PublicSetting| api::PublicAccessOpening {
         setting: opening.name().to_owned(),
         text: opening.describe(),
@@ -82,18 +85,34 @@ fn describe_cors_rule(rule: &CorsRule) -> api::CorsRuleResponse {
     }
 }
 
+fn describe_retention(DefaultRetention { mode, period }: DefaultRetention) -> api::BucketRetention {
+    let (days, years) = match period {
+        Period::Days(days) => (Some(days.into()), None),
+        Period::Years(years) => (None, Some(years.into())),
+    };
+    api::BucketRetention { mode: mode_name(mode).to_owned(), days, years }
+}
+
+fn describe_notification(rule: &NotificationRule) -> api::BucketNotificationRule {
+    let NotificationRule { id, kind: _, arn, events, prefix, suffix } = rule.clone();
+    api::BucketNotificationRule { id, arn, events, prefix, suffix }
+}
+
 pub(super) async fn list(
     cx: &Cx,
     mut page: Pagination,
 ) -> Result<Vec<api::ListBucketsResponseItem>, AdminError> {
     let mut items = BTreeMap::new();
+    let mut ways = BucketWays::default();
     bucket::visit_all(cx, &mut |id, bucket| {
         if page.admit_next() {
             items.insert(id, summarize_bucket(cx.view(), id, &bucket));
+            ways.add_bucket(cx.view(), id, &bucket);
         }
     })
     .await?;
     key::visit_all(cx, &mut |key_id, key| {
+        ways.note_key(&key_id, &key);
         for (name, alias) in &key.aliases {
             let Some(item) = alias.value.and_then(|id| items.get_mut(&id)) else { continue };
             let access_key_id = key_id.clone();
@@ -101,10 +120,13 @@ pub(super) async fn list(
         }
     })
     .await?;
+    for (id, item) in &mut items {
+        item.ways = ways.describe_bucket(*id);
+    }
     Ok(items.into_values().collect())
 }
 
-/// Without its local aliases.
+/// Without its local aliases and its ways.
 fn summarize_bucket(view: &View, id: BucketId, bucket: &BucketRow) -> api::ListBucketsResponseItem {
     api::ListBucketsResponseItem {
         id: id.to_string(),
@@ -112,6 +134,7 @@ fn summarize_bucket(view: &View, id: BucketId, bucket: &BucketRow) -> api::ListB
         global_aliases: bucket::list_aliases_by_age(bucket),
         local_aliases: Vec::new(),
         public_access: describe_public_access(view, bucket),
+        ways: Vec::new(),
     }
 }
 
@@ -127,10 +150,10 @@ pub(super) async fn list_info(
     })
     .await?;
     let shards: Vec<_> = buckets.iter().map(|(id, bucket)| (*id, bucket.all_shards())).collect();
-    let ids = buckets.iter().map(|(id, _)| *id).collect();
-    let (usages, keys) = flow::join(quorum::read_usages(cx, &shards), find_keys(cx, ids)).await;
+    let (usages, access) =
+        flow::join(quorum::read_usages(cx, &shards), find_access(cx, &buckets)).await;
     let usages = usages?;
-    let mut keys = keys?;
+    let mut access = access?;
     let mut counts = Vec::new();
     for ((id, bucket), usage) in buckets.iter().zip(&usages) {
         // The parts of each open upload are a call.
@@ -139,23 +162,41 @@ pub(super) async fn list_info(
     }
     let open = flow::try_join_weighted(counts).await?;
     let infos = buckets.into_iter().zip(usages).zip(open).map(|(((id, bucket), usage), open)| {
-        build_info(cx, id, &bucket, usage, open, keys.remove(&id).unwrap_or_default())
+        build_info(cx, id, &bucket, usage, open, access.remove(&id).unwrap_or_default())
     });
     Ok(infos.collect())
 }
 
-/// For each of these buckets, the keys that have permissions or a local alias for it.
-async fn find_keys(
+/// Who has access to a bucket.
+#[derive(Default)]
+struct BucketAccess {
+    /// Those that have permissions or a local alias for it.
+    keys: Vec<api::GetBucketInfoKey>,
+    ways: Vec<api::AccessWay>,
+}
+
+async fn find_access(
     cx: &Cx,
-    buckets: BTreeSet<BucketId>,
-) -> Result<BTreeMap<BucketId, Vec<api::GetBucketInfoKey>>, AdminError> {
-    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    buckets: &[(BucketId, BucketRow)],
+) -> Result<BTreeMap<BucketId, BucketAccess>, AdminError> {
+    let mut found = BTreeMap::new();
+    let mut ways = BucketWays::default();
+    for (id, bucket) in buckets {
+        found.insert(*id, BucketAccess::default());
+        ways.add_bucket(cx.view(), *id, bucket);
+    }
     key::visit_all(cx, &mut |key_id, key| {
-        for id in key::list_buckets(&key).intersection(&buckets) {
-            found.entry(*id).or_default().extend(describe_grant(*id, &key_id, &key));
+        ways.note_key(&key_id, &key);
+        for id in key::list_buckets(&key) {
+            if let Some(access) = found.get_mut(&id) {
+                access.keys.extend(describe_grant(id, &key_id, &key));
+            }
         }
     })
     .await?;
+    for (id, access) in &mut found {
+        access.ways = ways.describe_bucket(*id);
+    }
     Ok(found)
 }
 
@@ -209,10 +250,10 @@ pub(super) async fn read_info(
     id: BucketId,
 ) -> Result<api::GetBucketInfoResponse, AdminError> {
     let bucket = bucket::get(cx, id).await?;
-    let keys = find_keys(cx, [id].into()).await?.remove(&id).unwrap_or_default();
+    let access = find_access(cx, &[(id, bucket.clone())]).await?.remove(&id).unwrap_or_default();
     let usage = read_usage(cx, id, &bucket).await?;
     let open = count_open_uploads(cx, id, &bucket, usage).await?;
-    Ok(build_info(cx, id, &bucket, usage, open, keys))
+    Ok(build_info(cx, id, &bucket, usage, open, access))
 }
 
 fn build_info(
@@ -221,7 +262,7 @@ fn build_info(
     bucket: &BucketRow,
     usage: BucketUsage,
     open: OpenUploadTotals,
-    keys: Vec<api::GetBucketInfoKey>,
+    BucketAccess { keys, ways }: BucketAccess,
 ) -> api::GetBucketInfoResponse {
     let website = bucket.website.value.as_ref().map(website::describe_website);
     let Quotas { max_size, max_objects } = bucket.quotas.value;
@@ -248,12 +289,16 @@ fn build_info(
         quotas: NewQuotas { max_size, max_objects },
         versioning: bucket.versioning.value.name().map(str::to_owned),
         object_lock: bucket.lock.value.is_some(),
+        default_retention: bucket.lock.value.and_then(|lock| lock.default).map(describe_retention),
+        default_encryption: bucket.encryption.value,
+        notification_rules: bucket.notifications.value.iter().map(describe_notification).collect(),
         index_shards: bucket.reshard.as_ref().map_or(bucket.shards, |reshard| reshard.shards),
         resharding: bucket.reshard.as_ref().is_some_and(|reshard| !reshard.is_finished()),
         acl: canned_name(bucket.acl.value).to_owned(),
         policy: policy::is_public(bucket)
             .map(|is_public| if is_public { "public" } else { "private" }.to_owned()),
         public_access: describe_public_access(cx.view(), bucket),
+        ways,
         public_read: api::GetBucketInfoPublicRead {
             enabled: public.is_some(),
             prefixes: public.iter().flat_map(|public| &public.prefixes).cloned().collect(),

@@ -22,6 +22,7 @@ use crate::{
     error::AdminError,
     query::{AdminQuery, Pagination},
     row,
+    ways::list_ways_of_key,
 };
 
 /// The global aliases of existing buckets.
@@ -124,7 +125,10 @@ pub(super) async fn get(
         ("id", id) => (id.to_owned(), key::get(cx, id).await?),
         (_, text) => key::find(cx, text).await?,
     };
-    let info = build_info(cx, &id, &key, secret).await?;
+    let mut info = build_info(cx, &id, &key, secret).await?;
+    if query.is_set("showWays")? {
+        info.ways = Some(list_ways_of_key(cx, &id, &key).await?);
+    }
     if secret {
         request_log::log_shown_secret(&id);
     }
@@ -191,6 +195,7 @@ fn describe_key(
         expired: key.is_expired(now),
         permissions: KeyFlags { create_bucket: key.create_bucket.value },
         buckets: key::list_buckets(key).into_iter().filter_map(describe_bucket).collect(),
+        ways: None,
         quotas: api::NewQuotas { max_size, max_objects },
         usage: None,
     }

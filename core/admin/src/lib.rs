@@ -73,6 +73,7 @@ mod unfinished_restore;
 mod upload;
 mod usage;
 mod warning;
+mod ways;
 mod website;
 mod worker;
 mod zones;

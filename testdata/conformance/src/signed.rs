@@ -18,6 +18,14 @@ use crate::{
 };
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The status of an unsigned GET of `BUCKET/KEY`.
+pub fn read_anonymously(daemon: &Daemon, path: &str) -> u16 {
+    let host = daemon.s3();
+    let mut connection = RawConnection::try_connect(host).expect("the daemon listens");
+    connection.send(format!("GET /{path} HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes());
+    connection.response(false, RESPONSE_TIMEOUT).expect("a response").status
+}
 const QUERY_ESCAPES: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const PATH_ESCAPES: &AsciiSet = &QUERY_ESCAPES.remove(b'/');

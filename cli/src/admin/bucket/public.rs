@@ -1,12 +1,15 @@
 //! `mews bucket public`, and whether a bucket is public in other output.
 
+use std::collections::BTreeSet;
+
 use mews_admin_api::api::{
-    GetBucketInfoResponse, NewPublicRead, PublicAccessResp, UpdateBucketRequest,
+    AccessSetting, AccessWay, GetBucketInfoResponse, Grantee, ListBucketsResponseItem,
+    NewPublicRead, UpdateBucketRequest,
 };
 
 use super::{args::BucketPublic, fetch_bucket, show, update_bucket};
 use crate::{
-    admin::{Client, Failure, Output, find, prefix::warn_of_odd_prefixes},
+    admin::{Client, Failure, Output, find, prefix::warn_of_odd_prefixes, value::labelled_row},
     page::Page,
 };
 
@@ -66,12 +69,27 @@ fn close_public_access(client: &Client, wanted: &str) -> Result<Output, Failure>
     let json = update_bucket(client, &id, &change)?;
     let openings = before.public_access.openings.iter();
     let page = Page::new().lines(openings.map(|it| describe_closing(&before, &it.setting)));
-    let name = show::display_name(&json.parse()?);
-    let page = page.line(format!("Bucket {name} is private.")).line(
+    let page = page.append(describe_closed_bucket(&json.parse()?)).line(
         "Public ACLs are ignored from now on. To undo that, delete the public access block of the \
          bucket with an S3 client.",
     );
     Ok(Output::with_page(json, page))
+}
+
+/// The command keeps the statements of a policy that AWS does not call public, such as one for a
+/// network or for all access keys.
+fn describe_closed_bucket(bucket: &GetBucketInfoResponse) -> Page {
+    let name = show::display_name(bucket);
+    let is_wide = |way: &&AccessWay| matches!(way.who, Grantee::Anybody | Grantee::EveryKey);
+    let remaining: Vec<_> = bucket.ways.iter().filter(is_wide).map(|way| &*way.text).collect();
+    if remaining.is_empty() {
+        return Page::new().line(format!("Bucket {name} is private."));
+    }
+    Page::new().warning(format!(
+        "Bucket {name} is not private yet: {}. To end that, edit or delete its policy with an S3 \
+         client.",
+        remaining.join("; ")
+    ))
 }
 
 /// Says how one public setting was closed. The node's own text for the setting does not fit here,
@@ -101,21 +119,64 @@ fn list_openings(bucket: &GetBucketInfoResponse) -> Vec<&str> {
     openings.map(|opening| opening.text.as_str()).collect()
 }
 
-/// For `bucket list`.
-pub fn summarize_access(access: PublicAccessResp) -> String {
-    let settings: Vec<String> = access.openings.into_iter().map(|it| it.setting).collect();
-    if access.is_public { format!("yes ({})", settings.join(", ")) } else { "no".to_owned() }
-}
-
-/// For `bucket info`.
-pub fn describe_access(bucket: &GetBucketInfoResponse) -> String {
-    if bucket.public_access.is_public {
-        format!("yes: {}", list_openings(bucket).join("; "))
-    } else if bucket.public_access.object_acls {
-        format!("no, but {OBJECT_ACL_NOTE}")
+/// For `bucket list`. The mark `*` refers to [`OBJECT_ACL_FOOTNOTE`].
+pub fn summarize_access(bucket: &ListBucketsResponseItem) -> String {
+    let access = &bucket.public_access;
+    let ways = bucket.ways.iter().filter(|way| way.setting != AccessSetting::ObjectAcl);
+    let grantees: BTreeSet<_> = ways.map(|way| way.who).collect();
+    let mut summary = if access.is_public {
+        let settings: Vec<_> = access.openings.iter().map(|it| &*it.setting).collect();
+        format!("yes ({})", settings.join(", "))
+    } else if grantees.contains(&Grantee::Anybody) {
+        "with conditions (policy)".to_owned()
     } else {
         "no".to_owned()
+    };
+    if needs_footnote(bucket) {
+        summary.push('*');
     }
+    if grantees.contains(&Grantee::EveryKey) {
+        summary.push_str("; open to every key");
+    } else if grantees.contains(&Grantee::Key) || grantees.contains(&Grantee::PermittedKeys) {
+        summary.push_str("; some keys by policy");
+    }
+    summary
+}
+
+pub const OBJECT_ACL_FOOTNOTE: &str = "* except objects with a public ACL of their own. To ignore \
+                                       these: mews bucket public BUCKET --off --all";
+
+/// Whether a bucket that is not public may have objects that their own ACL shares.
+pub fn needs_footnote(bucket: &ListBucketsResponseItem) -> bool {
+    !bucket.public_access.is_public
+        && bucket.ways.iter().any(|way| way.setting == AccessSetting::ObjectAcl)
+}
+
+/// For `bucket info`: whether the bucket is public, and then each way that this does not tell.
+pub fn list_access_rows(bucket: &GetBucketInfoResponse) -> Vec<Vec<String>> {
+    let access = &bucket.public_access;
+    let is_for_anybody = |way: &&AccessWay| way.who == Grantee::Anybody;
+    let has_conditional_policy =
+        bucket.ways.iter().filter(is_for_anybody).any(|way| way.setting == AccessSetting::Policy);
+    let (answer, tells_object_acls) = if access.is_public {
+        (format!("yes: {}", list_openings(bucket).join("; ")), false)
+    } else if has_conditional_policy {
+        ("with conditions".to_owned(), false)
+    } else if access.object_acls {
+        (format!("no, but {OBJECT_ACL_NOTE}"), true)
+    } else {
+        ("no".to_owned(), false)
+    };
+    let is_told = |way: &AccessWay| match way.setting {
+        AccessSetting::Policy => false,
+        AccessSetting::ObjectAcl => tells_object_acls,
+        AccessSetting::Prefixes | AccessSetting::Acl | AccessSetting::Website => {
+            way.who == Grantee::Anybody && !way.is_limited
+        }
+    };
+    let further = bucket.ways.iter().filter(|way| !is_told(way));
+    let rows = further.map(|way| labelled_row("access", &way.text));
+    [labelled_row("public", answer)].into_iter().chain(rows).collect()
 }
 
 fn describe_prefixes(bucket: &GetBucketInfoResponse) -> String {
@@ -132,6 +193,34 @@ mod tests {
 
     use super::*;
     use crate::{admin::value::sample, page::Screen};
+
+    fn build_way(who: &str, setting: &str) -> serde_json::Value {
+        json!({ "who": who, "setting": setting, "text": format!("{setting} lets {who} read") })
+    }
+
+    #[test]
+    fn list_tells_each_kind_of_access_from_a_private_bucket() {
+        for (ways, expected) in [
+            (vec![], "no"),
+            (vec![("anybody", "objectAcl")], "no*"),
+            (vec![("anybody", "policy")], "with conditions (policy)"),
+            (vec![("everyKey", "prefixes"), ("everyKey", "objectAcl")], "no*; open to every key"),
+            (vec![("key", "policy")], "no; some keys by policy"),
+        ] {
+            let ways: Vec<_> = ways.iter().map(|(who, setting)| build_way(who, setting)).collect();
+            assert_eq!(summarize_access(&sample(&json!({ "ways": ways }))), expected);
+        }
+    }
+
+    #[test]
+    fn closed_bucket_is_private_only_without_a_way_for_a_network() {
+        let describe = |who| {
+            let bucket = json!({ "globalAliases": ["a"], "ways": [build_way(who, "policy")] });
+            describe_closed_bucket(&sample(&bucket)).render(Screen::default())
+        };
+        assert_eq!(describe("key"), "Bucket a is private.\n");
+        assert!(describe("anybody").contains("not private yet: policy lets anybody read"));
+    }
 
     #[test]
     fn public_prefix_warns_of_a_website_that_serves_all_objects() {

@@ -29,7 +29,9 @@ pub fn bucket_table(
         return Page::new().line("No buckets. Create one: mews bucket create NAME");
     }
     let headings = ["bucket", "id", "objects", "size", "created", "aliases", "public"];
+    let has_footnote = buckets.iter().any(public::needs_footnote);
     let rows = buckets.into_iter().map(|bucket| {
+        let access = public::summarize_access(&bucket);
         let (objects, bytes) = usage.get(&bucket.id).copied().unzip();
         let local = bucket.local_aliases.iter();
         let local = local.map(|it| format!("{} (key {})", it.alias, it.access_key_id));
@@ -41,12 +43,13 @@ pub fn bucket_table(
             or_dash(bytes.map(BinarySize)),
             format_time(&bucket.created),
             join_or_dash(&names.collect::<Vec<_>>()),
-            public::summarize_access(bucket.public_access),
+            access,
         ]
     });
     let mut rows: Vec<_> = rows.collect();
     rows.sort();
-    Page::new().table(headings, rows)
+    let page = Page::new().table(headings, rows);
+    if has_footnote { page.blank_line().line(public::OBJECT_ACL_FOOTNOTE) } else { page }
 }
 
 pub fn format_usage(bucket: &GetBucketInfoResponse) -> String {
@@ -83,12 +86,18 @@ pub fn bucket_details(bucket: GetBucketInfoResponse) -> Page {
     }
     rows.push(labelled_row("quotas", format_quotas(&bucket.quotas)));
     rows.push(labelled_row("versioning", format_versioning(&bucket)));
+    rows.extend(
+        bucket.default_retention.iter().map(|it| labelled_row("retention", format_retention(it))),
+    );
+    if bucket.default_encryption {
+        rows.push(labelled_row("encryption", "SSE-S3 for new objects"));
+    }
     if let Some(rules) = bucket.lifecycle_rules.as_ref().filter(|rules| !rules.is_empty()) {
         rows.push(labelled_row("lifecycle", format_count(rules.len(), "rule", "rules")));
     }
     rows.push(labelled_row("website", site::summarize_website(&bucket)));
     rows.extend(site::list_rule_rows(&bucket));
-    rows.push(labelled_row("public", public::describe_access(&bucket)));
+    rows.extend(public::list_access_rows(&bucket));
     if bucket.acl != "private" {
         rows.push(labelled_row("acl", &bucket.acl));
     }
@@ -100,6 +109,8 @@ pub fn bucket_details(bucket: GetBucketInfoResponse) -> Page {
     rows.extend(
         bucket.cors_rules.iter().flatten().map(|rule| labelled_row("cors", format_cors_rule(rule))),
     );
+    let notifications = bucket.notification_rules.iter().map(format_notification);
+    rows.extend(notifications.map(|rule| labelled_row("events", rule)));
     let page = Page::new().pairs(rows).blank_line();
     if bucket.keys.is_empty() {
         return page.line(format!(
@@ -145,6 +156,25 @@ fn format_versioning(bucket: &GetBucketInfoResponse) -> String {
     };
     let lock = if bucket.object_lock { ", with object lock" } else { "" };
     format!("{status}{lock}")
+}
+
+fn format_retention(retention: &api::BucketRetention) -> String {
+    let period = match retention.years {
+        Some(years) => format_count(years, "year", "years"),
+        None => format_count(retention.days.unwrap_or_default(), "day", "days"),
+    };
+    format!("{period} for new versions, in {} mode", retention.mode.to_lowercase())
+}
+
+fn format_notification(rule: &api::BucketNotificationRule) -> String {
+    let keys = match (&rule.prefix, &rule.suffix) {
+        (None, None) => String::new(),
+        (prefix, suffix) => {
+            let [prefix, suffix] = [prefix, suffix].map(|part| part.as_deref().unwrap_or_default());
+            format!(" of {prefix}*{suffix}")
+        }
+    };
+    format!("{}{keys} to {}", rule.events.join(", "), rule.arn)
 }
 
 /// The versioning of a bucket, in a sentence.
@@ -283,6 +313,29 @@ GK1f        phone  read         mine
         let text = render_plain(bucket_details(sample(&bare)));
         assert!(text.contains("mews bucket allow photos --key KEY --read"), "{text}");
         assert!(text.contains("quotas      none\n"), "{text}");
+    }
+
+    #[test]
+    fn bucket_info_shows_ways_retention_encryption_and_events() {
+        let mut bucket = sample_bucket();
+        bucket["ways"] = json!([
+            { "who": "anybody", "setting": "website", "text": "told under public" },
+            { "who": "key", "setting": "policy", "text": "the policy lets key GK2 (tv) read a/*" },
+        ]);
+        bucket["defaultRetention"] = json!({ "mode": "COMPLIANCE", "years": 10 });
+        bucket["defaultEncryption"] = json!(true);
+        bucket["notificationRules"] =
+            json!([{ "arn": "arn:hook", "events": ["s3:ObjectCreated:*"], "suffix": ".jpg" }]);
+        let text = render_plain(bucket_details(sample(&bucket)));
+        for line in [
+            "retention   10 years for new versions, in compliance mode\n",
+            "encryption  SSE-S3 for new objects\n",
+            "access      the policy lets key GK2 (tv) read a/*\n",
+            "events      s3:ObjectCreated:* of *.jpg to arn:hook\n",
+        ] {
+            assert!(text.contains(line), "{text}");
+        }
+        assert!(!text.contains("told under public"), "{text}");
     }
 
     #[test]

@@ -1,8 +1,12 @@
 //! `mews key info`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_admin_api::{api::GetKeyInfoResponse, call};
+use mews_admin_api::{
+    api::{GetKeyInfoResponse, KeyInfoWay},
+    call,
+};
 use mews_base::{plural::format_count, size::BinarySize};
+use serde_json::json;
 
 use super::{format_grant_hint, warn_of_uncovered_buckets};
 use crate::{
@@ -18,7 +22,7 @@ use crate::{
     page::Page,
 };
 
-/// Show a key and its permissions.
+/// Show a key, its permissions and its other access.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "info")]
 pub(super) struct KeyInfo {
@@ -39,9 +43,13 @@ pub(super) fn run_info(client: &Client, args: KeyInfo) -> Result<Output, Failure
     // After a rotation with an unknown outcome, or at another node.
     saved_key::update_secret(client, &key);
     let (traffic, traffic_rows) = trace::fetch_key_traffic(client, &key);
-    let page = show_key(key, traffic_rows);
+    // This call reads all buckets. Its failure must not keep the secret from the operator.
+    let ways = client.fetch(call::GetKeyInfo, &[("id", &*id), ("showWays", "true")]);
+    let ways = ways.map(|answer| answer.ways.unwrap_or_default());
+    let page = show_key(key, traffic_rows).append(show_ways(ways.as_deref()));
     let mut fields = object_fields(json.raw());
     fields.insert("traffic".to_owned(), traffic);
+    fields.insert("ways".to_owned(), json!(ways.ok()));
     Ok(Output::with_page(fields, page))
 }
 
@@ -81,12 +89,38 @@ fn show_key(key: GetKeyInfoResponse, traffic_rows: Vec<Vec<String>>) -> Page {
     page.table(["bucket", "permissions", "local alias", "id"], rows)
 }
 
+fn show_ways(ways: Result<&[KeyInfoWay], &Failure>) -> Page {
+    let ways = match ways {
+        Ok([]) => return Page::new(),
+        Ok(ways) => ways,
+        Err(failure) => {
+            let text = format!("Cannot tell whether a policy gives this key access: {failure}");
+            return Page::new().blank_line().warning(text);
+        }
+    };
+    let build_row = |it: &KeyInfoWay| {
+        let name = it.global_aliases.first().cloned().unwrap_or_else(|| shorten_id(&it.bucket_id));
+        [name, it.way.text.clone()]
+    };
+    let mut rows: Vec<_> = ways.iter().map(build_row).collect();
+    rows.sort();
+    Page::new().blank_line().table(["bucket", "access without a permission"], rows)
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::{admin::value::sample, page::Screen};
+
+    #[test]
+    fn key_info_shows_access_by_a_policy_or_says_that_it_is_unknown() {
+        let way = json!({ "who": "key", "setting": "policy", "text": "the policy lets it read" });
+        let ways: Vec<KeyInfoWay> = sample(&json!([{ "globalAliases": ["payroll"], "way": way }]));
+        let render = |ways| show_ways(ways).render(Screen::default());
+        assert!(render(Ok(&ways)).contains("payroll  the policy lets it read"));
+        assert_eq!(render(Ok(&[])), "");
+        assert!(render(Err(&Failure::failed("no quorum"))).contains("Cannot tell"));
+    }
 
     #[test]
     fn key_info_shows_permissions() {

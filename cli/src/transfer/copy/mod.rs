@@ -7,6 +7,7 @@
 //! | one version | `object`, `parts`, `content`; all use the connections of a `copier` |
 //! | shared state | `pair`, `tally`, `progress` |
 
+mod consent;
 mod content;
 mod copier;
 mod describe;

@@ -4,7 +4,7 @@ use crate::{
     client::{S3Bucket, S3Store},
     transfer::{
         model::{exclusion::BucketName, source::ObjectSource, version::ObjectFeatures},
-        plan::{access::AccessReview, settings::TargetFeatures},
+        plan::{review::AccessReview, settings::TargetFeatures},
     },
 };
 

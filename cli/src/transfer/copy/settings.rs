@@ -10,7 +10,7 @@ use crate::{
     transfer::{
         model::{
             setting::{ACCESS_BLOCK, ACL, OBJECT_LOCK, POLICY, SettingKind, VERSIONING},
-            statement::{has_deny, limits_website},
+            statement::has_deny,
         },
         plan::{policy::remove_connection_conditions, settings::SettingsPlan},
     },
@@ -36,7 +36,7 @@ pub fn write_settings(plan: &mut SettingsPlan, target: &S3Bucket) -> Result<(), 
         }
         plan.notes.report_omission(refusal);
         let (POLICY, Some(policy)) = (kind, &document) else { continue };
-        plan.features.lacks_website_limit = limits_website(policy);
+        plan.features.lacks_website_limit = plan.has_limited_website;
         // The policy was refused, perhaps for a condition on the client's IP address or on TLS.
         // Behind a reverse proxy, a node cannot judge these, so it accepts such conditions only if
         // its option `trusted_proxies` says which proxies exist. The second attempt therefore uses

@@ -7,9 +7,11 @@
 //! 2. Match the versions, and update the tags, locks and ACLs of those that are copied already.
 //! 3. Append the missing versions, unless that would hide a newer write, or publish the object.
 
-use std::collections::BTreeMap;
-
 use super::{
+    consent::{
+        ConsentedAttributes, find_present_attributes, limit_existing_copy, limit_new_copy,
+        remove_new_acls,
+    },
     content::{check_backup_file, compare_plain_file, has_equal_content},
     describe::{complete_description, describe_source, describe_target, is_equal_in_listings},
     object::copy_version,
@@ -24,7 +26,7 @@ use crate::transfer::{
         version::{KeyVersions, ListedVersion, VersionInfo},
     },
     plan::{
-        attributes::{AttributePlan, AttributeUpdate, plan_updates, widens_acl},
+        attributes::{AttributePlan, AttributeUpdate, plan_updates},
         versions::{Conflict, VersionMatch, find_conflict, match_versions},
     },
     read::error::CopyError,
@@ -144,18 +146,6 @@ fn may_change_versions(source: &[VersionInfo], target: &[VersionInfo]) -> bool {
     !target.is_empty() && (found.first_missing < source.len() || found.matched.iter().any(differs))
 }
 
-/// Makes each version of the source private, unless its copy in the target has the same ACL
-/// already. So no object gains access, and a copy with any other ACL counts as different.
-fn remove_new_acls(source: &mut [VersionInfo], target: &[VersionInfo], found: &VersionMatch) {
-    let copies: BTreeMap<usize, usize> = found.matched.iter().copied().collect();
-    for (position, version) in source.iter_mut().enumerate() {
-        let present_acl = copies.get(&position).and_then(|copy| target[*copy].attributes.acl);
-        if version.attributes.acl != present_acl {
-            version.attributes.acl = None;
-        }
-    }
-}
-
 /// Returns whether the versions that the target lacks may be appended. If not, the tally gets the
 /// reason.
 fn admit_missing_versions(
@@ -182,8 +172,10 @@ fn admit_missing_versions(
         return false;
     }
     let missing = &source[found.first_missing..];
-    if missing.iter().any(|version| worker.pair.access_review.withholds_version(key, version)) {
-        if worker.options.objects_only || worker.pair.access_review.is_limit_final {
+    let review = &worker.pair.access_review;
+    let present = find_present_attributes(target);
+    if missing.iter().any(|version| review.withholds_version(key, version, &present)) {
+        if worker.options.objects_only || review.is_limit_final {
             worker.record_difference("not copied, because it would become public; see --to", key);
         } else {
             worker.record_finding(|tally| tally.withheld_objects.add(key));
@@ -223,7 +215,7 @@ async fn append_versions(
             };
             (version, opened) = complete;
         }
-        remove_forbidden_acl(worker, key, &mut version, target);
+        limit_new_copy(worker, key, &mut version, target);
         if worker.mode == SyncMode::Copy {
             let replaces = current_etag.as_deref();
             match copy_version(&mut worker.copier, key, &version, replaces, opened).await {
@@ -246,49 +238,17 @@ async fn append_versions(
             tally.copied.add(key);
             tally.bytes += version.listed.size;
         });
-        count_public_version(worker, key, &version);
+        if !version.listed.is_marker {
+            count_public_version(worker, key, &version.attributes);
+        }
     }
     Ok(())
 }
 
-/// Makes a version private before it is copied, if the bucket would refuse its ACL, or if that
-/// access lacks consent. `target` has the versions of the key in the cluster.
-fn remove_forbidden_acl(
-    worker: &mut KeyWorker<'_>,
-    key: &str,
-    version: &mut VersionInfo,
-    target: &[VersionInfo],
-) {
-    if version.attributes.acl.is_none() {
-        return;
-    }
-    // If the cluster has the same data with the same ACL, as behind a delete marker, nobody gains
-    // access.
-    let is_shared_already = target.iter().any(|present| {
-        present.attributes.acl == version.attributes.acl && version.has_data_of(present)
-    });
-    if !admit_acl(worker, key, is_shared_already) {
-        version.attributes.acl = None;
-    }
-}
-
-/// Returns whether a version may get its public ACL. If not, the tally gets the reason.
-fn admit_acl(worker: &mut KeyWorker<'_>, key: &str, is_shared_already: bool) -> bool {
-    if worker.pair.target_features.refuses_acls {
-        worker.record_difference("without its ACL, which the bucket's settings refuse", key);
-        false
-    } else if worker.pair.access_review.withholds_acls && !is_shared_already {
-        worker.record_finding(|tally| tally.withheld_acls.add(key));
-        false
-    } else {
-        true
-    }
-}
-
 /// Counts a restored version if the public has access to it afterwards, so that the preview can
 /// list the version.
-fn count_public_version(worker: &mut KeyWorker<'_>, key: &str, version: &VersionInfo) {
-    if worker.pair.access_review.is_public_afterwards(key, version) {
+fn count_public_version(worker: &mut KeyWorker<'_>, key: &str, attributes: &Attributes) {
+    if worker.pair.access_review.is_public_afterwards(key, attributes) {
         worker.record_finding(|tally| tally.public_afterwards.add(key));
     }
 }
@@ -319,35 +279,42 @@ fn count_extra_versions(
     }
 }
 
-/// The attributes that a restore gives to `copy`, which the cluster has already. The tally gets the
-/// reason for each of the backup's `attributes` that is not among them.
-fn choose_restored_attributes(
+/// The attributes that a restore gives to a copy that the cluster has already. The tally gets the
+/// reason if they are not the wanted ones.
+fn choose_restored_attributes<'a>(
     worker: &mut KeyWorker<'_>,
     key: &str,
-    attributes: &Attributes,
-    copy: &Attributes,
-) -> Attributes {
-    // A wider ACL depends on the user's consent alone, and all other changes on `--overwrite`.
-    let is_wider = widens_acl(attributes, copy);
-    let mut wanted = attributes.clone();
-    let mut kept = copy.clone();
-    if is_wider && admit_acl(worker, key, false) {
-        kept.acl = attributes.acl;
-    } else if is_wider {
-        wanted.acl = copy.acl;
-    }
+    ConsentedAttributes { wanted, granted }: &'a ConsentedAttributes,
+) -> &'a Attributes {
     // A restore uploads an unlocked version with a short lock, so that the version escapes the
     // bucket's default retention, and then removes that lock. An interrupted restore may have left
     // the short lock behind. So in a bucket that a restore has not finished, the attributes are
     // corrected even without `--overwrite`. The exception is a copy with an ACL that the restore
     // has not given it, because the owner must have changed that copy since.
-    let is_half_restored = worker.pair.is_unfinished && wanted.acl == kept.acl;
-    if worker.options.overwrite || is_half_restored || wanted == kept {
+    let is_half_restored = worker.pair.is_unfinished && wanted.acl == granted.acl;
+    if worker.options.overwrite || is_half_restored || wanted == granted {
         return wanted;
     }
     // A backup shows the past, so the attributes in the cluster are the later decision.
     worker.record_difference("with other tags, locks or ACL in the cluster; see --overwrite", key);
-    kept
+    granted
+}
+
+/// The updates of an import for a copy with the `present` attributes. The access that has consent
+/// comes last, so that the tags that limit it are in place.
+fn plan_imported_updates(
+    ConsentedAttributes { wanted, granted }: &ConsentedAttributes,
+    present: &Attributes,
+    overwrites: bool,
+) -> AttributePlan {
+    let mut plan = plan_updates(wanted, granted, overwrites);
+    for update in plan_updates(granted, present, true).updates {
+        let is_same = |planned: &AttributeUpdate| planned.parameter == update.parameter;
+        if !plan.updates.iter().any(is_same) {
+            plan.updates.push(update);
+        }
+    }
+    plan
 }
 
 /// Handles a version that the cluster has already: updates the tags, the lock and the ACL of its
@@ -361,22 +328,24 @@ async fn sync_copy(
     let pair = worker.pair;
     let mut plan = AttributePlan::default();
     let mut is_as_source = true;
-    if source.is_from_backup() {
-        let wanted = choose_restored_attributes(worker, key, &source.attributes, &copy.attributes);
-        is_as_source = wanted == source.attributes;
-        plan = plan_updates(&wanted, &copy.attributes, true);
-    } else if pair.source_features.has_attributes && !source.lacks_attributes {
-        let mut wanted = source.attributes.clone();
-        // If clients have written to the bucket, a wider ACL depends on consent alone, and not on
-        // `--overwrite`, as in a restore.
-        let needs_consent = pair.has_client_writes && widens_acl(&wanted, &copy.attributes);
-        if needs_consent {
-            wanted.acl = copy.attributes.acl;
-        }
-        plan = plan_updates(&wanted, &copy.attributes, worker.options.overwrite);
-        is_as_source = !needs_consent || admit_acl(worker, key, false);
-        if needs_consent && is_as_source {
-            plan.updates.push(AttributeUpdate::set_acl(&source.attributes));
+    let is_restore = source.is_from_backup();
+    if is_restore || (pair.source_features.has_attributes && !source.lacks_attributes) {
+        let present = &copy.attributes;
+        let consented = if is_restore || pair.has_client_writes {
+            limit_existing_copy(worker, key, &source.attributes, present)
+        } else {
+            ConsentedAttributes { wanted: source.attributes.clone(), granted: present.clone() }
+        };
+        if is_restore {
+            let chosen = choose_restored_attributes(worker, key, &consented);
+            is_as_source = *chosen == source.attributes;
+            plan = plan_updates(chosen, present, true);
+            if consented.granted != *present {
+                count_public_version(worker, key, chosen);
+            }
+        } else {
+            is_as_source = consented.wanted == source.attributes;
+            plan = plan_imported_updates(&consented, present, worker.options.overwrite);
         }
     }
     if plan.stays_different {
@@ -387,10 +356,6 @@ async fn sync_copy(
         for update in &plan.updates {
             worker.copier.update_attribute(key, copy.listed.id.as_deref(), update).await?;
         }
-    }
-    let updates_acl = plan.updates.iter().any(|update| update.parameter == "acl");
-    if updates_acl && source.attributes.acl.is_some() {
-        count_public_version(worker, key, source);
     }
     let reads_content = worker.mode == SyncMode::Verify && !source.listed.is_marker;
     if reads_content && !has_equal_content(&mut worker.copier, key, source, copy).await? {

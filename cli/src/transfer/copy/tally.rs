@@ -61,6 +61,8 @@ pub struct Tally {
     pub withheld_objects: KeySample,
     /// The objects that do not get their public ACL, for lack of consent.
     pub withheld_acls: KeySample,
+    /// The objects that do not get the tags by which the policy gives access, for lack of consent.
+    pub withheld_tags: KeySample,
     /// The objects whose data the cluster had lost, and gets back.
     pub healed: KeySample,
     /// Whether the cluster already has any version of the source. Only then does a restore ask the
@@ -121,6 +123,9 @@ impl Tally {
         }
         if self.withheld_acls.count > 0 {
             notes.withhold_access(format!("the public ACL of {}", self.withheld_acls));
+        }
+        if self.withheld_tags.count > 0 {
+            notes.withhold_access(format!("the tags that give access to {}", self.withheld_tags));
         }
         if self.newer.count > 0 {
             notes.report_omission(format!("newer in the cluster, not replaced: {}", self.newer));

@@ -7,11 +7,12 @@
 use std::rc::Rc;
 
 use mews_admin_api::api::BucketCreator;
+use mews_domain::bucket::readers::Readers;
 use mews_s3::bucket::document::normalize_setting;
 use serde_json::Value;
 
 use super::{
-    audience::Audience,
+    access::AccessSettings,
     census::KeyCount,
     exclusion::BucketName,
     grant::{Grant, Permissions},
@@ -174,10 +175,10 @@ pub struct InventoryBucket {
     pub has_client_writes: bool,
     /// How public the objects were in the backup; a restore must not make them more public. `None`
     /// for no limit.
-    pub audience: Option<Audience>,
+    pub former_readers: Option<Readers>,
     /// Whether even the user's consent does not lift that limit, because the backup may have
     /// objects that the owner deleted before publishing the bucket.
-    pub is_audience_final: bool,
+    pub is_limit_final: bool,
     pub notes: Notes,
 }
 
@@ -275,9 +276,8 @@ impl InventoryBucket {
         self.unknown_settings.push(kind);
     }
 
-    /// The access that the public has with the present settings of this bucket.
-    pub fn find_audience(&self) -> Audience {
-        Audience::new(&self.settings, self.public_prefixes.as_deref())
+    pub fn find_access(&self) -> AccessSettings {
+        AccessSettings::new(&self.settings, self.public_prefixes.as_deref())
     }
 
     /// Whether each setting that can restrict access could be read.

@@ -1,8 +1,8 @@
 //! The data that a transfer works on: access keys, buckets, settings and versions. Nothing here
 //! does IO.
 
+pub mod access;
 pub mod attributes;
-pub mod audience;
 pub mod census;
 pub mod exclusion;
 pub mod glob;

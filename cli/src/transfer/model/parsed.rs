@@ -6,8 +6,7 @@ use mews_s3::bucket::document::normalize_setting;
 
 use super::{
     setting::{
-        ACCESS_BLOCK, ENCRYPTION, OBJECT_LOCK, OWNERSHIP, Setting, SettingKind, VERSIONING,
-        WEBSITE, find_document,
+        ACCESS_BLOCK, ENCRYPTION, OBJECT_LOCK, Setting, SettingKind, VERSIONING, find_document,
     },
     xml::Element,
 };
@@ -72,67 +71,13 @@ impl ParsedSetting for Encryption {
     }
 }
 
-#[derive(Default)]
-pub struct Ownership {
-    pub disables_acls: bool,
-}
-
-impl ParsedSetting for Ownership {
-    const KIND: SettingKind = OWNERSHIP;
-
-    fn from_root(root: &Element) -> Self {
-        let ownership = find_in_rules(root, "ObjectOwnership");
-        Self { disables_acls: ownership.is_some_and(|it| it.text == "BucketOwnerEnforced") }
-    }
-}
-
-#[derive(Default)]
-pub struct AccessBlock {
-    /// Whether the bucket refuses an upload or an update that sets a public ACL.
-    pub blocks_public_acls: bool,
-    /// Whether existing public ACLs have no effect.
-    pub ignores_public_acls: bool,
-    /// Whether public policies, public prefixes and the website have no effect.
-    pub restricts_public_access: bool,
-}
-
-const BLOCK_PUBLIC_ACLS: &str = "BlockPublicAcls";
-
-impl ParsedSetting for AccessBlock {
-    const KIND: SettingKind = ACCESS_BLOCK;
-
-    fn from_root(root: &Element) -> Self {
-        Self {
-            blocks_public_acls: root.find_text(BLOCK_PUBLIC_ACLS) == Some("true"),
-            ignores_public_acls: root.find_text("IgnorePublicAcls") == Some("true"),
-            restricts_public_access: root.find_text("RestrictPublicBuckets") == Some("true"),
-        }
-    }
-}
-
-impl AccessBlock {
-    /// Returns the document with `BlockPublicAcls` turned off, or `None` if that was not on.
-    pub fn unblock_public_acls(document: &str) -> Option<String> {
-        let mut root = Element::parse_any(document).ok()?;
-        let is_block = |it: &&mut Element| it.name == BLOCK_PUBLIC_ACLS && it.text == "true";
-        root.children.iter_mut().find(is_block)?.text = "false".to_owned();
-        let document = root.to_xml();
-        Some(normalize_setting(ACCESS_BLOCK.name(), &document).unwrap_or(document))
-    }
-}
-
-#[derive(Default)]
-pub struct Website {
-    /// Whether the website only redirects to another host, and so shows no object.
-    pub redirects_all: bool,
-}
-
-impl ParsedSetting for Website {
-    const KIND: SettingKind = WEBSITE;
-
-    fn from_root(root: &Element) -> Self {
-        Self { redirects_all: root.find("RedirectAllRequestsTo").is_some() }
-    }
+/// Returns a public access block with `BlockPublicAcls` turned off, or `None` if that was not on.
+pub fn unblock_public_acls(document: &str) -> Option<String> {
+    let mut root = Element::parse_any(document).ok()?;
+    let is_block = |it: &&mut Element| it.name == "BlockPublicAcls" && it.text == "true";
+    root.children.iter_mut().find(is_block)?.text = "false".to_owned();
+    let document = root.to_xml();
+    Some(normalize_setting(ACCESS_BLOCK.name(), &document).unwrap_or(document))
 }
 
 /// The first element with this name in any `<Rule>` of a document.
@@ -157,11 +102,6 @@ mod tests {
             let parsed: Versioning = parse_printed("VersioningConfiguration", &content);
             assert_eq!(parsed.is_enabled, is_enabled);
         }
-        for (owner, disables_acls) in [("BucketOwnerEnforced", true), ("ObjectWriter", false)] {
-            let content = format!("<Rule><ObjectOwnership>{owner}</ObjectOwnership></Rule>");
-            let parsed: Ownership = parse_printed("OwnershipControls", &content);
-            assert_eq!(parsed.disables_acls, disables_acls);
-        }
         let retention = "<Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Days>1</Days>\
                          </DefaultRetention></Rule>";
         for (rule, has_default) in [(retention, true), ("", false)] {
@@ -180,9 +120,7 @@ mod tests {
             );
             normalize_setting(ACCESS_BLOCK.name(), &document).unwrap()
         };
-        assert!(AccessBlock::parse(&print(true)).blocks_public_acls);
-        assert!(AccessBlock::parse(&print(false)).ignores_public_acls);
-        assert_eq!(AccessBlock::unblock_public_acls(&print(true)), Some(print(false)));
-        assert_eq!(AccessBlock::unblock_public_acls(&print(false)), None);
+        assert_eq!(unblock_public_acls(&print(true)), Some(print(false)));
+        assert_eq!(unblock_public_acls(&print(false)), None);
     }
 }

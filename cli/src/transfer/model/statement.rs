@@ -1,7 +1,6 @@
 //! Reads the JSON of bucket policies, tolerantly: the policies of other stores need not be valid in
 //! Mews. A document that is no JSON has no statements.
 
-use mews_domain::policy::BucketPolicy;
 use serde_json::Value;
 
 use crate::admin::value::{as_list, to_text};
@@ -40,7 +39,7 @@ pub fn list_dropped_denials(old: &str, new: &str) -> Vec<Value> {
 /// Whether the `others` have the effect of `statement` on each request that it applies to. In
 /// doubt, the answer is no. An import merges the statements of several keys, so each principal may
 /// be covered by another statement.
-pub fn is_covered(statement: &Value, others: &[Value]) -> bool {
+fn is_covered(statement: &Value, others: &[Value]) -> bool {
     let is_within = |other: &&Value| {
         let is_equal = |name: &&str| statement[*name] == other[*name];
         let is_subset = |name: &&str| {
@@ -56,12 +55,6 @@ pub fn is_covered(statement: &Value, others: &[Value]) -> bool {
     let is_named = |name| wider.iter().any(|other| list_values(&other["AWS"]).contains(name));
     wider.contains(&principal)
         || (has_only_keys && list_values(&principal["AWS"]).iter().all(is_named))
-}
-
-/// Whether a policy keeps a website from serving all objects, by publishing only some.
-pub fn limits_website(document: &str) -> bool {
-    BucketPolicy::parse(document, |_| true)
-        .is_ok_and(|policy| policy.publishes_objects() && !policy.publishes_all_objects())
 }
 
 /// Whether the principal of a statement is everybody: `"*"`, or `{"AWS": "*"}`.

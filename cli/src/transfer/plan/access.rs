@@ -4,74 +4,34 @@
 //! private, and a deleted bucket has left no trace of that. So without consent, these rules hold:
 //!
 //! * No access key and no bucket, new or in use, gets a permission or public access, and no object
-//!   gets a public ACL.
+//!   gets a public ACL, or a tag that gives access.
 //! * No object becomes more public than it was in the backup.
 //!
 //! After the cutover, the source of an import shows the past, too. So the first rule also holds for
 //! each bucket that clients have written to.
 //!
-//! The review also finds all that becomes public, for the preview. An *audience* is the access that
-//! the public has to a bucket.
+//! The review also finds all that becomes public, for the preview.
 
 use std::collections::BTreeMap;
 
 use mews_base::date;
-use mews_store::table::public::Acl;
+use mews_domain::bucket::readers::Way;
 
-use super::{list::TransferPlan, risks::publishes_more, settings::plan_settings};
+use super::{
+    list::TransferPlan,
+    review::{AccessReview, TagRules},
+    settings::plan_settings,
+};
 use crate::{
     admin::change::{Change, Dialect, KeyAccess},
     transfer::model::{
-        audience::Audience,
+        access::{AccessGuard, AccessSettings},
         grant::{Grant, Permissions, subtract_grant},
         inventory::{Inventory, InventoryBucket, InventoryKey, Treatment},
         options::AccessConsent,
-        version::VersionInfo,
+        setting::SettingKind,
     },
 };
-
-/// The limits for the objects of one bucket. The default has none.
-#[derive(Clone, Debug, Default)]
-pub struct AccessReview {
-    /// The audience that the objects had in the backup. `None` if any audience is right for them.
-    limit: Option<Audience>,
-    /// Whether the user's consent allows the objects to exceed `limit`.
-    may_exceed_limit: bool,
-    /// Whether no consent could allow that.
-    pub is_limit_final: bool,
-    /// The audience of the bucket after the restore.
-    outcome: Option<Audience>,
-    /// Whether objects come back without a public ACL. The owner may have made an object private
-    /// after the backup, and its deletion has left no trace of that.
-    pub withholds_acls: bool,
-    /// Describes the public access that the restore adds to the bucket.
-    pub gains: Vec<String>,
-}
-
-impl AccessReview {
-    /// Whether a version must not be restored, because it would be more public than in the backup.
-    pub fn withholds_version(&self, key: &str, version: &VersionInfo) -> bool {
-        !self.may_exceed_limit && self.exceeds_limit(key, version)
-    }
-
-    /// Whether a version would be more public after the restore than it was in the backup.
-    fn exceeds_limit(&self, key: &str, version: &VersionInfo) -> bool {
-        let (Some(limit), Some(outcome)) = (&self.limit, &self.outcome) else { return false };
-        let has_public_acl =
-            matches!(version.attributes.acl, Some(Acl::PublicRead | Acl::PublicReadWrite));
-        // A public ACL has made the object public already, unless a `Deny` that is gone now
-        // overrode it.
-        let was_public = has_public_acl && outcome.keeps_denials_of(limit);
-        !version.listed.is_marker && !was_public && outcome.opens_beyond(limit, key)
-    }
-
-    /// Whether the public has access to a version after the restore: by its ACL, or by its bucket.
-    pub fn is_public_afterwards(&self, key: &str, version: &VersionInfo) -> bool {
-        let Some(outcome) = &self.outcome else { return false };
-        let has_effective_acl = version.attributes.acl.is_some() && !outcome.ignores_acls;
-        !version.listed.is_marker && (has_effective_acl || outcome.opens_key(key))
-    }
-}
 
 /// Without consent, takes each change that gives access out of the plan. Returns the limits for the
 /// objects of each bucket in `source`. `target`, the cluster, must have the settings of the
@@ -104,12 +64,10 @@ pub fn review_import(
 ) -> Vec<AccessReview> {
     let lacks_consent = plan.consent == AccessConsent::Missing;
     let mut cluster = PresentAccess { keys: &target.keys, buckets: BTreeMap::new() };
-    let mut reviews = Vec::new();
-    for (bucket, destination) in source.buckets.iter().zip(&plan.destinations) {
-        let is_guarded = lacks_consent && bucket.has_client_writes;
-        let existing = destination.find_bucket(target).filter(|_| is_guarded);
+    let existing = plan.destinations.iter().map(|destination| destination.find_bucket(target));
+    let pairs: Vec<_> = source.buckets.iter().zip(existing).collect();
+    for (bucket, existing) in pairs.iter().filter(|it| lacks_consent && it.0.has_client_writes) {
         cluster.buckets.extend(existing.map(|existing| (bucket.name(), existing)));
-        reviews.push(AccessReview { withholds_acls: is_guarded, ..AccessReview::default() });
     }
     let is_withheld = |change: &mut Change| {
         change.find_bucket().is_some_and(|name| cluster.buckets.contains_key(name))
@@ -118,7 +76,14 @@ pub fn review_import(
     for change in plan.changes.extract_if(.., is_withheld) {
         plan.notes.withhold_access(describe_access(change, &target.keys));
     }
-    reviews
+    let review = |(bucket, existing): (&InventoryBucket, _)| {
+        if !bucket.has_client_writes {
+            return AccessReview::default();
+        }
+        let tag_rules = TagRules::find(&predict_access(plan, bucket, existing));
+        AccessReview { tag_rules, lacks_consent, ..AccessReview::default() }
+    };
+    pairs.into_iter().map(review).collect()
 }
 
 /// Describes a withheld change. A permission gets the name of its access key, because the owner
@@ -148,8 +113,9 @@ fn gives_access(change: &Change, cluster: &PresentAccess<'_>) -> bool {
             !subtract_grant(&to_grant(access), present).is_empty()
         }
         Change::Public { bucket, prefixes } => {
-            let present = find_bucket(bucket).and_then(|it| it.public_prefixes.as_deref());
-            publishes_more(prefixes.as_deref(), present)
+            let present = find_bucket(bucket).map_or_default(InventoryBucket::find_access);
+            let wanted = AccessSettings::new(&[], prefixes.as_deref());
+            AccessGuard::new(present).gives_access(SettingKind::PublicRead, &wanted)
         }
         Change::Expiry { key, expiration } => {
             let existing = cluster.keys.iter().find(|existing| existing.id == *key);
@@ -198,27 +164,34 @@ fn review_bucket(
     bucket: &InventoryBucket,
     existing: Option<&InventoryBucket>,
 ) -> AccessReview {
-    let present = existing.map_or_default(InventoryBucket::find_audience);
-    let outcome = predict_audience(plan, bucket, existing);
+    let present = existing.map_or_default(InventoryBucket::find_access).find_readers();
+    let settings = predict_access(plan, bucket, existing);
+    let outcome = settings.find_readers();
     AccessReview {
-        limit: bucket.audience.clone(),
-        may_exceed_limit: plan.consent == AccessConsent::Given && !bucket.is_audience_final,
-        is_limit_final: bucket.is_audience_final,
-        withholds_acls: plan.consent == AccessConsent::Missing,
-        gains: outcome.describe_gains(&present),
+        limit: bucket.former_readers.clone(),
+        may_exceed_limit: plan.consent == AccessConsent::Given && !bucket.is_limit_final,
+        is_limit_final: bucket.is_limit_final,
+        // In a new bucket, nobody has decided against a tag.
+        tag_rules: match bucket.treatment {
+            Treatment::Create => None,
+            Treatment::Compare | Treatment::ObjectsOnly | Treatment::Finish => {
+                TagRules::find(&settings)
+            }
+        },
+        lacks_consent: plan.consent == AccessConsent::Missing,
+        gains: outcome.list_public_gains(&present).iter().map(Way::describe).collect(),
         outcome: Some(outcome),
     }
 }
 
-/// The audience of the cluster's bucket once the plan and the settings of `source` are applied.
-fn predict_audience(
+/// The settings of the cluster's bucket once the plan and the settings of `source` are applied.
+fn predict_access(
     plan: &TransferPlan,
     source: &InventoryBucket,
     existing: Option<&InventoryBucket>,
-) -> Audience {
+) -> AccessSettings {
     let mut bucket = existing.cloned().unwrap_or_default();
-    let has_objects = existing.is_some_and(InventoryBucket::may_have_objects);
-    let settings = plan_settings(source, &bucket.settings, has_objects, plan);
+    let settings = plan_settings(source, &bucket.settings, existing, plan);
     for (kind, document) in settings.writes {
         bucket.replace_setting(kind, document);
     }
@@ -231,7 +204,7 @@ fn predict_audience(
             bucket.public_prefixes.clone_from(prefixes);
         }
     }
-    bucket.find_audience()
+    bucket.find_access()
 }
 
 #[cfg(test)]

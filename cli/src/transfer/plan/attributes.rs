@@ -7,7 +7,6 @@
 
 use mews_base::date;
 use mews_s3::request::acl::canned_name;
-use mews_store::table::public::Acl;
 
 use crate::transfer::model::{
     attributes::{Attributes, Retention},
@@ -54,7 +53,7 @@ impl AttributeUpdate {
         Self { parameter: "legal-hold", header: None, document }
     }
 
-    pub fn set_acl(source: &Attributes) -> Self {
+    fn set_acl(source: &Attributes) -> Self {
         let header = Some(("x-amz-acl", source.acl.map_or("private", canned_name)));
         Self { parameter: "acl", header, document: String::new() }
     }
@@ -104,11 +103,6 @@ pub fn plan_updates(source: &Attributes, copy: &Attributes, overwrites: bool) ->
     plan
 }
 
-/// Whether the ACL of `source` would let others do more with `copy`.
-pub fn widens_acl(source: &Attributes, copy: &Attributes) -> bool {
-    source.acl.is_some() && source.acl != copy.acl && copy.acl != Some(Acl::PublicReadWrite)
-}
-
 /// Whether the retention `one` protects a version at least as well as `other`. `None` protects
 /// nothing.
 fn protects_as_well(one: Option<Retention>, other: Option<Retention>) -> bool {
@@ -122,6 +116,7 @@ fn protects_as_well(one: Option<Retention>, other: Option<Retention>) -> bool {
 #[cfg(test)]
 mod tests {
     use mews_base::time::Timestamp;
+    use mews_store::table::public::Acl;
 
     use super::*;
 

@@ -19,6 +19,7 @@ mod keys;
 mod list;
 pub mod marks;
 pub mod policy;
+pub mod review;
 pub mod risks;
 pub mod settings;
 pub mod versions;

@@ -13,16 +13,12 @@
 use std::collections::BTreeMap;
 
 use mews_base::shell::quote;
-use mews_domain::{
-    digest,
-    policy::{BucketPolicy, PolicyError},
-};
+use mews_domain::{digest, policy::PolicyError};
 use mews_s3::bucket::document::{POLICY_SIZE_MAX, check_policy};
 use serde_json::{Value, json};
 
 use crate::transfer::model::{
     inventory::{InventoryBucket, KeyStatement},
-    parsed::Website,
     setting::{POLICY, WEBSITE},
     statement::{list_texts, parse_statements},
 };
@@ -234,13 +230,14 @@ fn close_bucket(bucket: &mut InventoryBucket, reason: &str) {
 /// Drops a website that would serve more objects in the cluster than at the source. The bucket must
 /// have its final policy.
 pub fn remove_revealing_website(bucket: &mut InventoryBucket) {
-    let shows_objects = bucket.parse_setting::<Website>().is_some_and(|site| !site.redirects_all);
-    if !shows_objects || !bucket.has_limited_website {
+    if !bucket.has_limited_website {
         return;
     }
-    let policy = bucket.find_setting(POLICY).and_then(|it| BucketPolicy::parse(it, |_| true).ok());
-    // Without an `Allow` for everybody, a website of Mews serves all objects.
-    if policy.is_some_and(|policy| policy.publishes_objects()) {
+    // The other settings do not count, because the owner may remove them later.
+    let settings = bucket.find_access();
+    let policy = settings.keep_only(POLICY);
+    let website = policy.take_setting(WEBSITE, &settings);
+    if website.find_readers().list_public_gains(&policy.find_readers()).is_empty() {
         return;
     }
     bucket.replace_setting(WEBSITE, None);
@@ -274,6 +271,7 @@ fn remove_unknown_principals(statement: &mut Value, keys: &[&str]) -> Vec<String
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::transfer::model::access::samples::SITE;
     use crate::transfer::model::{
         grant::{Grant, Permissions},
         statement::ARN_PREFIX,
@@ -284,7 +282,7 @@ mod tests {
         let grants = vec![Grant::full("app")];
         let mut bucket = InventoryBucket { aliases, grants, ..InventoryBucket::default() };
         bucket.replace_setting(POLICY, Some(json!({ "Statement": statements }).to_string()));
-        bucket.replace_setting(WEBSITE, Some("<WebsiteConfiguration/>".to_owned()));
+        bucket.replace_setting(WEBSITE, Some(SITE.to_owned()));
         bucket
     }
 

@@ -10,12 +10,16 @@
 //! During the copy, the bucket may have a *provisional* document instead, such as enabled
 //! versioning.
 
-use super::{list::TransferPlan, policy, risks::may_allow_more};
+use mews_domain::bucket::public::has_acls;
+use mews_store::table::public::PublicAccessBlock;
+
+use super::{list::TransferPlan, policy};
 use crate::transfer::model::{
+    access::{AccessGuard, AccessSettings, is_weaker},
     inventory::{InventoryBucket, Treatment},
     notes::Notes,
     options::AccessConsent,
-    parsed::{AccessBlock, ObjectLock, Ownership, ParsedSetting, Versioning},
+    parsed::{ObjectLock, ParsedSetting, Versioning, unblock_public_acls},
     setting::{
         ACCESS_BLOCK, ACL, NOTIFICATIONS, OBJECT_LOCK, OWNERSHIP, POLICY, Setting, SettingEffect,
         SettingKind, VERSIONING, WEBSITE, find_document,
@@ -58,20 +62,31 @@ pub struct SettingsPlan {
     /// The documents to write after the objects.
     pub deferred: Vec<(SettingKind, String)>,
     pub notes: Notes,
+    /// Whether the source's policy keeps its website from serving all objects.
+    pub has_limited_website: bool,
     pub features: TargetFeatures,
 }
 
-/// Compares the settings of `source` with the `existing` ones of the cluster's bucket.
-/// `has_objects` tells whether that bucket has objects, which a new setting could publish or
-/// delete. `transfer` tells what the user has allowed.
+/// Compares the settings of `source` with the `existing` ones of the cluster's bucket. `target` is
+/// that bucket in the cluster's inventory, whose settings may be older, or `None` if it is new.
+/// `transfer` tells what the user has allowed.
 pub fn plan_settings(
     source: &InventoryBucket,
     existing: &[Setting],
-    has_objects: bool,
+    target: Option<&InventoryBucket>,
     transfer: &TransferPlan,
 ) -> SettingsPlan {
-    let mut plan = SettingsPlan::default();
-    for kind in SettingKind::list_documents() {
+    let has_objects = target.is_some_and(InventoryBucket::may_have_objects);
+    let wanted_access = source.find_access();
+    let prefixes = target.and_then(|bucket| bucket.public_prefixes.as_deref());
+    let present_access = AccessSettings::new(existing, prefixes);
+    let mut guard = AccessGuard::new(present_access.clone());
+    let has_limited_website = wanted_access.has_limited_website();
+    let mut plan = SettingsPlan { has_limited_website, ..SettingsPlan::default() };
+    let mut kinds: Vec<_> = SettingKind::list_documents().collect();
+    // The cluster refuses to remove a policy that limits a website, so the website goes first.
+    kinds.sort_by_key(|kind| *kind != WEBSITE || source.find_setting(WEBSITE).is_some());
+    for kind in kinds {
         let present = find_document(existing, kind);
         let mut wanted = source.find_setting(kind);
         // A setting that only imitates a default of the source never replaces one of the cluster.
@@ -87,20 +102,24 @@ pub fn plan_settings(
         let setting = SettingPair { source, kind, wanted, present };
         let may_replace = transfer.overwrites || setting.is_safe_to_write(has_objects);
         let may_write = may_replace || setting.is_restored_addition();
-        let needs_consent = setting.restores_access() || !may_replace;
-        let is_withheld = may_write && needs_consent && transfer.consent == AccessConsent::Missing;
-        if is_withheld && setting.needs_change() {
-            plan.note_withheld(&setting);
+        let gives_access = || source.needs_consent() && guard.gives_access(kind, &wanted_access);
+        let is_withheld = may_write
+            && transfer.consent == AccessConsent::Missing
+            && setting.needs_change()
+            && (!may_replace || gives_access());
+        if is_withheld {
+            let is_wider_now =
+                AccessGuard::new(wanted_access.clone()).gives_access(kind, &present_access);
+            plan.note_withheld(&setting, is_wider_now);
             plan.features.note_setting(kind, present);
         } else if plan.decide_write(&setting, may_write) {
+            guard.record_change(kind, &wanted_access);
             plan.note_dropped_denials(&setting);
             plan.schedule_write(kind, wanted, source.is_from_files());
         } else {
             plan.features.note_setting(kind, present);
         }
     }
-    // The cluster refuses to remove a policy that limits a website, so the website goes first.
-    plan.writes.sort_by_key(|write| *write != (WEBSITE, None));
     plan
 }
 
@@ -123,9 +142,9 @@ impl TargetFeatures {
             self.has_object_lock = true;
             self.has_default_retention = ObjectLock::parse(document).has_default_retention;
         } else if kind == OWNERSHIP {
-            self.refuses_acls |= Ownership::parse(document).disables_acls;
+            self.refuses_acls |= !has_acls(&AccessSettings::from_document(kind, document).to_row());
         } else if kind == ACCESS_BLOCK {
-            self.refuses_acls |= AccessBlock::parse(document).blocks_public_acls;
+            self.refuses_acls |= parse_block(document).block_acls;
         }
     }
 
@@ -135,6 +154,10 @@ impl TargetFeatures {
         (self.lacks_denial && matches!(kind, ACL | WEBSITE))
             || (self.lacks_website_limit && kind == WEBSITE)
     }
+}
+
+fn parse_block(document: &str) -> PublicAccessBlock {
+    AccessSettings::from_document(ACCESS_BLOCK, document).find_block()
 }
 
 /// One setting of a bucket, as the source wants it and as the cluster has it. `None` means unset.
@@ -156,13 +179,6 @@ impl SettingPair<'_> {
             (Some(wanted), Some(present)) => wanted != present,
             (None, Some(_)) => is_risky(kind) && !self.source.unknown_settings.contains(&kind),
         }
-    }
-
-    /// Whether this change would let somebody do more, and needs consent for that.
-    fn restores_access(&self) -> bool {
-        self.source.needs_consent()
-            && may_allow_more(self.kind, self.wanted, self.present)
-            && !self.is_deferred_write()
     }
 
     /// Whether this change adds a policy, ACL or website to a bucket that needs consent. Consent
@@ -202,12 +218,9 @@ impl SettingPair<'_> {
         match (self.kind, self.wanted, self.present) {
             (VERSIONING, ..) | (NOTIFICATIONS, _, None) => true,
             (ACCESS_BLOCK, Some(wanted), Some(present)) => {
-                let wanted = AccessBlock::parse(wanted);
-                let present = AccessBlock::parse(present);
-                let lifts_restriction = (present.ignores_public_acls
-                    && !wanted.ignores_public_acls)
-                    || (present.restricts_public_access && !wanted.restricts_public_access);
-                wanted.blocks_public_acls && !present.blocks_public_acls && !lifts_restriction
+                let wanted = parse_block(wanted);
+                let present = parse_block(present);
+                wanted.block_acls && !present.block_acls && !is_weaker(wanted, present)
             }
             _ => false,
         }
@@ -237,7 +250,8 @@ impl SettingPair<'_> {
 
 impl SettingsPlan {
     /// Reports a setting that stays as it is for lack of consent, and the risks of that.
-    fn note_withheld(&mut self, setting: &SettingPair<'_>) {
+    /// `is_wider_now` tells whether it gives access that the source's setting does not give.
+    fn note_withheld(&mut self, setting: &SettingPair<'_>, is_wider_now: bool) {
         let SettingPair { source, kind, wanted, present } = *setting;
         let name = kind.title();
         let (place, change, verb) = match source.is_from_files() {
@@ -245,7 +259,7 @@ impl SettingsPlan {
             false => ("at the source", "different in the cluster", "imported"),
         };
         self.notes.withhold_access(format!("{name} as {place}"));
-        if present.is_some() && may_allow_more(kind, present, wanted) {
+        if present.is_some() && is_wider_now {
             self.notes
                 .report_omission(format!("{name}: {change}, and may give access. Check that"));
         } else if kind == POLICY && present.is_none() && wanted.is_some_and(statement::has_deny) {
@@ -288,8 +302,7 @@ impl SettingsPlan {
             self.features.lacks_denial = true;
             note.push_str(". Until then, no key gets further permissions");
         }
-        self.features.lacks_website_limit |=
-            kind == POLICY && wanted.is_some_and(statement::limits_website);
+        self.features.lacks_website_limit |= kind == POLICY && self.has_limited_website;
         self.notes.report_omission(note);
         false
     }
@@ -308,7 +321,7 @@ impl SettingsPlan {
             Some(VERSIONING_ENABLED.to_owned())
         } else if kind == ACCESS_BLOCK && is_restore {
             // Objects may have got their public ACLs before the bucket began to refuse new ones.
-            AccessBlock::unblock_public_acls(document)
+            unblock_public_acls(document)
         } else {
             None
         };
@@ -343,6 +356,7 @@ mod tests {
 
     use super::*;
     use crate::transfer::model::{
+        access::samples::{SITE, build_policy},
         setting::LIFECYCLE,
         source::{FileBucket, FileOrigin, ObjectSource},
     };
@@ -361,7 +375,7 @@ mod tests {
     ) -> SettingsPlan {
         let source = InventoryBucket { settings: to_settings(source), ..Default::default() };
         let transfer = TransferPlan { overwrites, ..TransferPlan::default() };
-        plan_settings(&source, &to_settings(existing), true, &transfer)
+        plan_settings(&source, &to_settings(existing), Some(&InventoryBucket::default()), &transfer)
     }
 
     fn build_restored_bucket(treatment: Treatment) -> InventoryBucket {
@@ -372,19 +386,16 @@ mod tests {
 
     #[test]
     fn website_is_not_restored_without_the_policy_that_limits_it() {
-        let build_policy = |objects: &str| {
-            let statement = serde_json::json!({
-                "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
-                "Resource": format!("arn:aws:s3:::site/{objects}"),
-            });
-            serde_json::json!({ "Statement": statement }).to_string()
-        };
-        let existing = to_settings(&[(POLICY, r#"{"Statement": []}"#)]);
+        let existing = to_settings(&[(POLICY, &build_policy(&[("Allow", "GK1", "*")]))]);
         let transfer = TransferPlan { consent: AccessConsent::Given, ..TransferPlan::default() };
         for (objects, has_website) in [("public/*", false), ("*", true)] {
-            let settings = to_settings(&[(POLICY, &build_policy(objects)), (WEBSITE, "site")]);
+            let settings = to_settings(&[
+                (POLICY, &build_policy(&[("Allow", "*", objects)])),
+                (WEBSITE, SITE),
+            ]);
             let source = InventoryBucket { settings, ..build_restored_bucket(Treatment::Compare) };
-            let plan = plan_settings(&source, &existing, true, &transfer);
+            let plan =
+                plan_settings(&source, &existing, Some(&InventoryBucket::default()), &transfer);
             assert_eq!(plan.list_changes() == ["website"], has_website, "{plan:?}");
         }
     }
@@ -393,8 +404,8 @@ mod tests {
     fn restored_access_needs_consent_and_replaces_a_setting_only_with_overwrite() {
         use AccessConsent::{Given, Missing};
         use Treatment::{Compare, Create};
-        let allow = Some(r#"{"Statement": {"Effect": "Allow"}}"#);
-        let deny = Some(r#"{"Statement": {"Effect": "Deny"}}"#);
+        let policies = ["Allow", "Deny"].map(|effect| build_policy(&[(effect, "*", "*")]));
+        let [allow, deny] = policies.each_ref().map(|policy| Some(policy.as_str()));
         // The last two columns say whether the policy is written, and whether it is withheld.
         for (treatment, wanted, present, overwrites, consent, is_written, is_withheld) in [
             (Create, allow, None, false, Missing, false, true),
@@ -416,12 +427,31 @@ mod tests {
             let source =
                 InventoryBucket { settings: to_policy(wanted), ..build_restored_bucket(treatment) };
             let transfer = TransferPlan { overwrites, consent, ..TransferPlan::default() };
-            let plan = plan_settings(&source, &to_policy(present), true, &transfer);
+            let plan = plan_settings(
+                &source,
+                &to_policy(present),
+                Some(&InventoryBucket::default()),
+                &transfer,
+            );
             assert_eq!(
                 (!plan.writes.is_empty(), !plan.notes.withheld.is_empty()),
                 (is_written, is_withheld),
                 "{treatment:?} {wanted:?} {present:?} {overwrites} {consent:?}"
             );
+        }
+    }
+
+    #[test]
+    fn restore_without_consent_keeps_the_policy_that_limits_a_remaining_website() {
+        let existing =
+            to_settings(&[(POLICY, &build_policy(&[("Allow", "*", "a/*")])), (WEBSITE, SITE)]);
+        let transfer = TransferPlan { overwrites: true, ..TransferPlan::default() };
+        for (wanted, writes) in
+            [(&[(WEBSITE, SITE)][..], &[][..]), (&[], &[(WEBSITE, None), (POLICY, None)])]
+        {
+            let mut source = build_restored_bucket(Treatment::Compare);
+            source.settings = to_settings(wanted);
+            assert_eq!(plan_settings(&source, &existing, None, &transfer).writes, writes);
         }
     }
 
@@ -458,9 +488,15 @@ mod tests {
         let unreadable_keys = ["old".to_owned()].into();
         let source = InventoryBucket { settings, unreadable_keys, ..Default::default() };
         let transfer = &TransferPlan { overwrites: true, ..TransferPlan::default() };
-        let kept = plan_settings(&source, &deny("old"), true, transfer);
+        let kept =
+            plan_settings(&source, &deny("old"), Some(&InventoryBucket::default()), transfer);
         assert!(kept.writes.is_empty() && kept.features.lacks_denial, "{kept:?}");
-        assert_eq!(plan_settings(&source, &deny("older"), true, transfer).writes.len(), 1);
+        assert_eq!(
+            plan_settings(&source, &deny("older"), Some(&InventoryBucket::default()), transfer)
+                .writes
+                .len(),
+            1
+        );
     }
 
     #[test]

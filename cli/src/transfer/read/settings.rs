@@ -5,7 +5,9 @@
 //! can be compared as text. What Mews does not support is left out, and reported in the notes.
 
 use mews_admin_api::api::BucketRecord;
+use mews_domain::bucket::public::effective_acl;
 use mews_s3::{bucket::document::normalize_setting, request::acl::canned_name};
+use mews_store::table::public::Acl;
 use serde_json::Value;
 
 use super::cors::convert_cors;
@@ -15,7 +17,6 @@ use crate::{
         attributes::parse_acl,
         inventory::{InventoryBucket, Purpose},
         notes::Notes,
-        parsed::{AccessBlock, Ownership},
         setting::{
             ACL, CORS, ENCRYPTION, LIFECYCLE, OBJECT_LOCK, POLICY, Setting, SettingKind, TAGS,
             VERSIONING, WEBSITE,
@@ -149,8 +150,8 @@ pub fn read_from_source(
             .notes
             .report_omission(format!("cannot read its settings: {}", unreadable.join(", ")));
     }
-    let ignores_acls = bucket.parse_setting::<Ownership>().is_some_and(|it| it.disables_acls)
-        || bucket.parse_setting::<AccessBlock>().is_some_and(|it| it.ignores_public_acls);
+    let row = bucket.find_access().to_row();
+    let ignores_acls = effective_acl(&row, Acl::PublicRead) == Acl::Private;
     if ignores_acls {
         bucket.features.has_acls = false;
     }

@@ -14,6 +14,8 @@ pub struct ListBucketsResponseItem {
     pub global_aliases: Vec<String>,
     pub local_aliases: Vec<BucketLocalAlias>,
     pub public_access: PublicAccessResp,
+    /// All access to the bucket that needs no permission for it.
+    pub ways: Vec<AccessWay>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -48,10 +50,17 @@ pub struct GetBucketInfoResponse {
     pub unfinished_multipart_upload_bytes: u64,
     pub quotas: NewQuotas,
     pub public_access: PublicAccessResp,
+    /// All access to the bucket that needs no permission for it. `keys` has the permissions.
+    pub ways: Vec<AccessWay>,
     pub public_read: GetBucketInfoPublicRead,
     #[cfg_attr(test, schemars(extend("enum" = ["Enabled", "Suspended", null])))]
     pub versioning: Option<String>,
     pub object_lock: bool,
+    /// The lock that a new version gets, unless its upload has another one.
+    pub default_retention: Option<BucketRetention>,
+    /// Whether new objects get SSE-S3 by default.
+    pub default_encryption: bool,
+    pub notification_rules: Vec<BucketNotificationRule>,
     #[cfg_attr(test, schemars(with = "i32", range(min = 1)))]
     pub index_shards: u16,
     /// The index is moving to `indexShards` shards. Meanwhile, `objects` and `bytes` count recently
@@ -106,6 +115,68 @@ pub struct PublicAccessOpening {
     /// publishes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_limited: bool,
+}
+
+/// One way in which somebody has access to a bucket without a permission for that.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct AccessWay {
+    pub who: Grantee,
+    /// Set if `who` is `key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access_key_id: Option<String>,
+    pub setting: AccessSetting,
+    /// As a policy names them, such as `s3:GetObject`.
+    pub actions: Vec<String>,
+    /// A condition, a `Deny` or a `NotResource` may keep some of these requests out.
+    pub is_limited: bool,
+    pub text: String,
+}
+
+/// `anybody` needs no access key. `permittedKeys` have some permission for the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub enum Grantee {
+    Anybody,
+    EveryKey,
+    Key,
+    PermittedKeys,
+}
+
+/// `objectAcl` means that the bucket obeys the ACLs of objects, whether or not any is public. A
+/// website that a policy limits is no way of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub enum AccessSetting {
+    Prefixes,
+    Policy,
+    Acl,
+    Website,
+    ObjectAcl,
+}
+
+/// It has either `days` or `years`.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BucketRetention {
+    #[cfg_attr(test, schemars(extend("enum" = ["GOVERNANCE", "COMPLIANCE"])))]
+    pub mode: String,
+    pub days: Option<u64>,
+    pub years: Option<u64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BucketNotificationRule {
+    pub id: String,
+    /// The ARN of the webhook.
+    pub arn: String,
+    pub events: Vec<String>,
+    pub prefix: Option<String>,
+    pub suffix: Option<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{GetBucketInfoKeyPrefix, NewQuotas, PermissionFlags};
+use super::{AccessWay, GetBucketInfoKeyPrefix, NewQuotas, PermissionFlags};
 
 /// A token of the configuration has no `id` and no `created`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,9 +60,21 @@ pub struct GetKeyInfoResponse {
     pub expired: bool,
     pub permissions: KeyFlags,
     pub buckets: Vec<KeyInfoBucketResponse>,
+    /// Only with `showWays`: the key's access that needs no permission, without the ACLs of objects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ways: Option<Vec<KeyInfoWay>>,
     pub quotas: NewQuotas,
     /// Only for a key with a quota, and if the nodes of its buckets answer.
     pub usage: Option<KeyUsage>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct KeyInfoWay {
+    pub bucket_id: String,
+    pub global_aliases: Vec<String>,
+    pub way: AccessWay,
 }
 
 /// The contents of all buckets that a key owns.

@@ -124,7 +124,7 @@ pub struct UndoPage {
     /// When the target got its present public settings. Null if it is private.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub public_since: Option<String>,
-    /// Why objects are `exposed`, such as `the website serves all objects to everybody`.
+    /// Why objects are `exposed`, such as `the website lets everybody read the object`.
     pub public_settings: Vec<String>,
     /// The objects that cannot come back, or have not come back. One that is back only in an older
     /// version is also in `restored`.

@@ -222,7 +222,7 @@ calls! {
     ListKeysInfo() -> Vec<GetKeyInfoResponse>: "Access key", Get ("offset", "limit"), Reads;
     /// Get an access key and its permissions.
     GetKeyInfo() -> GetKeyInfoResponse:
-        "Access key", Get ("id", "search", "showSecretKey"), Reads;
+        "Access key", Get ("id", "search", "showSecretKey", "showWays"), Reads;
     /// Create an access key.
     CreateKey(Option<UpdateKeyRequest>) -> GetKeyInfoResponse:
         "Access key", Post, Creates("key list");

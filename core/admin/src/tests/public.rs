@@ -78,6 +78,100 @@ fn settings_without_an_effect_do_not_make_a_bucket_public() {
     assert_eq!(list_public_settings(&mut host), [""; 0]);
 }
 
+/// The texts of the bucket's ways, on which the three calls about buckets agree.
+fn list_ways(host: &mut Host) -> Vec<String> {
+    let ways = host.admin("GetBucketInfo?globalAlias=bucket", &Value::Null).ok()["ways"].take();
+    for call in ["ListBuckets", "ListBucketsInfo"] {
+        assert_eq!(host.admin(call, &Value::Null).ok()[0]["ways"], ways, "{call}");
+    }
+    let ways = ways.as_array().expect("a list").iter().filter(|it| it["setting"] != "objectAcl");
+    ways.map(|way| way["text"].as_str().expect("a text").to_owned()).collect()
+}
+
+fn list_ways_of_key(host: &mut Host, id: &str) -> Vec<String> {
+    let key = host.admin(&format!("GetKeyInfo?id={id}&showWays=true"), &Value::Null).ok();
+    assert_eq!(key["buckets"], json!([]), "a way is no permission");
+    let ways = key["ways"].as_array().expect("a list").iter();
+    ways.map(|it| format!("{}: {}", it["globalAliases"][0], it["way"]["text"]).replace('"', ""))
+        .collect()
+}
+
+fn put_policy(host: &mut Host, statements: &[Value]) {
+    let policy = json!({ "Version": "2012-10-17", "Statement": statements }).to_string();
+    assert_eq!(host.send(Req::put("/bucket?policy", policy)).status, 204);
+}
+
+fn allow_reads(principal: &str, keys: &str) -> Value {
+    let principal = json!({ "AWS": format!("arn:aws:iam:::{principal}") });
+    let resource = format!("arn:aws:s3:::bucket/{keys}");
+    json!({ "Effect": "Allow", "Principal": principal, "Action": "s3:GetObject", "Resource": resource })
+}
+
+#[test]
+fn key_that_reads_by_a_policy_is_shown_with_its_bucket() {
+    let mut host = Host::new();
+    for id in ["developer", "lawyer", "leaver"] {
+        let key =
+            json!({ "accessKeyId": id, "secretAccessKey": "a-long-enough-secret", "name": id });
+        host.admin("ImportKey", &key).ok();
+    }
+    let home = allow_reads("root", "home/${aws:username}/*");
+    put_policy(
+        &mut host,
+        &[allow_reads("user/developer", "src/*"), allow_reads("user/leaver", "*"), home],
+    );
+    host.admin("DeleteKey?id=leaver", &Value::Null).ok();
+    let homes = "the policy lets every access key read home/${aws:username}/*";
+    assert_eq!(
+        list_ways(&mut host),
+        [homes, "the policy lets key developer (developer) read src/*"]
+    );
+    let homes = format!("bucket: {homes}");
+    assert_eq!(
+        list_ways_of_key(&mut host, "developer"),
+        [&homes, "bucket: the policy lets this key read src/*"]
+    );
+    assert_eq!(list_ways_of_key(&mut host, "lawyer"), [homes]);
+    let plain = host.admin("GetKeyInfo?id=developer", &Value::Null).ok();
+    assert_eq!(plain.get("ways"), None, "only `showWays` reads all buckets");
+}
+
+#[test]
+fn ways_show_the_access_of_a_bucket_that_is_not_public() {
+    let mut host = Host::new();
+    host.view_mut().config.trusted_proxies = Some(Vec::new());
+    let mut office = policy_statement("Allow", "s3:GetObject");
+    office["Condition"] = json!({ "IpAddress": { "aws:SourceIp": "10.0.0.0/8" } });
+    put_policy(&mut host, &[office]);
+    update_bucket(&mut host, json!({ "closePublicAccess": true }));
+    assert_eq!(list_public_settings(&mut host), [""; 0]);
+    assert_eq!(
+        list_ways(&mut host),
+        ["the policy lets everybody read all objects, with conditions or exceptions"]
+    );
+
+    assert_eq!(host.send(Req::new("DELETE", "/bucket?policy")).status, 204);
+    update_bucket(&mut host, json!({ "publicRead": { "enabled": true, "prefixes": ["web/"] } }));
+    host.view_mut().config.allow_public_access = false;
+    assert_eq!(list_public_settings(&mut host), [""; 0]);
+    assert_eq!(list_ways(&mut host), ["public read access lets every access key read web/*"]);
+}
+
+#[test]
+fn bucket_info_has_the_default_retention() {
+    let mut host = Host::new();
+    update_bucket(&mut host, json!({ "versioning": "Enabled" }));
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+                <DefaultRetention><Mode>GOVERNANCE</Mode><Years>10</Years></DefaultRetention>\
+                </Rule></ObjectLockConfiguration>";
+    assert_eq!(host.send(Req::put("/bucket?object-lock", lock).with_md5()).status, 200);
+    let info = host.admin("GetBucketInfo?globalAlias=bucket", &Value::Null).ok();
+    assert_eq!(
+        info["defaultRetention"],
+        json!({ "mode": "GOVERNANCE", "days": null, "years": 10 })
+    );
+}
+
 #[test]
 fn public_read_without_prefixes_keeps_the_present_ones() {
     let mut host = Host::new();

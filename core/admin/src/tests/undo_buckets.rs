@@ -120,7 +120,7 @@ fn an_object_stays_deleted_in_a_bucket_that_has_become_public() {
     publish_bucket(&mut store);
     let page = store.run_page(json!({}));
     assert_eq!((page.exposed, page.deleted.objects, page.restored.objects), (1, 0, 0));
-    assert_eq!(page.public_settings, ["everybody can read all objects"]);
+    assert_eq!(page.public_settings, ["public read access lets everybody read the object"]);
     assert_eq!(store.undo(json!({ "allowAccess": true })), (1, Vec::new()));
     assert_eq!(read_unsigned(&mut store, "/bucket/key"), 200);
 }

@@ -12,12 +12,11 @@ use mews_cluster::{
     quorum::ClaimQuorum,
 };
 use mews_domain::{
-    bucket::public::effective_acl,
+    bucket::readers::{Object, Readers},
     data::Target,
     object::{ObjectError, register::complete_proposals},
     undo::{
         Omission, OmissionKind,
-        access::is_key_public,
         blocks::CHUNK_BYTES,
         choice::Choice,
         judge::Judgement,
@@ -26,10 +25,7 @@ use mews_domain::{
     },
 };
 use mews_s3::undo::count_freed_bytes;
-use mews_store::table::{
-    object::{Content, Meta},
-    public::Acl,
-};
+use mews_store::table::object::{Content, Meta};
 
 use super::{
     cursor::{Cursor, UnfinishedUpload},
@@ -379,9 +375,10 @@ impl Tally<'_> {
     /// A public ACL counts also without `allowAccess`, because the operator may allow it after the
     /// plan.
     fn is_public(&self, wanted: &WantedObject<'_>) -> bool {
-        let bucket = &self.undo.target.row;
-        effective_acl(bucket, wanted.candidate.sighting.row.attrs.acl.value) != Acl::Private
-            || is_key_public(bucket, &wanted.record.key, &self.undo.cx.view().config)
+        let attrs = &wanted.candidate.sighting.row.attrs;
+        let object =
+            Object { key: &wanted.record.key, tags: &attrs.tags.value, acl: attrs.acl.value };
+        Readers::of(&self.undo.target.row, true).narrow(object).may_be_public()
     }
 
     /// Names an object whose outcome is that of an older version, unless that outcome names it.

@@ -18,7 +18,7 @@ use mews_store::{
 };
 
 use crate::{
-    bucket::public::{PublicAccess, has_open_website},
+    bucket::{public::PublicAccess, readers::serves_website},
     data::Target,
     index,
     notification::EventContext,
@@ -210,7 +210,8 @@ pub(crate) async fn find_website(
     name: &str,
     is_usable: impl Fn(&ResolvedBucket) -> bool,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
-    let is_website = |bucket: &ResolvedBucket| has_open_website(&bucket.row);
+    let allows_unsigned = cx.view().config.allow_public_access;
+    let is_website = |bucket: &ResolvedBucket| serves_website(&bucket.row, allows_unsigned);
     let is_usable = |bucket: &ResolvedBucket| is_website(bucket) && is_usable(bucket);
     let found = find_or_confirm(cx, None, name, is_usable).await?;
     Ok(found.filter(is_website))
@@ -221,9 +222,10 @@ pub(crate) async fn find_public_bucket(
     cx: &Cx,
     name: &str,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
+    let allows_unsigned = cx.view().config.allow_public_access;
     let is_public = |bucket: &ResolvedBucket| {
-        PublicAccess::of(&bucket.row, &cx.view().config).is_public()
-            || has_open_website(&bucket.row)
+        serves_website(&bucket.row, allows_unsigned)
+            || PublicAccess::of(&bucket.row, allows_unsigned).is_public()
     };
     Ok(find_or_confirm(cx, None, name, is_public).await?.filter(is_public))
 }

@@ -7,6 +7,7 @@ pub mod find;
 pub mod mark;
 pub mod name;
 pub mod public;
+pub mod readers;
 pub mod revision;
 pub mod seal;
 pub mod setting;

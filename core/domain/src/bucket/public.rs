@@ -1,13 +1,12 @@
-//! Whether a bucket is public, and by which settings. The Admin API, `mews` and the console all use
-//! this module.
+//! The public settings of a bucket: which of them are in force, and how they are closed.
 
 use mews_base::time::Timestamp;
-use mews_cluster::view::Config;
 use mews_store::table::{
     access::{BucketRow, PublicRead},
     public::{Acl, Ownership, PublicAccessBlock},
 };
 
+use super::readers::{Readers, WaySetting, Who, serves_website};
 use crate::policy::{self, BucketPolicy};
 
 /// A setting that makes a bucket public.
@@ -22,7 +21,8 @@ pub enum PublicSetting {
     LimitedWebsite,
 }
 
-/// The access that a bucket's settings give to clients without a permission.
+/// The settings that make a bucket public as AWS defines it. That leaves out some [ways](Readers),
+/// such as a policy that allows one network to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicAccess {
     pub settings: Vec<PublicSetting>,
@@ -68,30 +68,29 @@ impl PublicSetting {
 }
 
 impl PublicAccess {
-    pub fn of(row: &BucketRow, config: &Config) -> Self {
-        let is_open = config.allow_public_access && !is_restricted(row);
-        let prefixes =
-            row.public_read.value.clone().filter(|_| is_open).map(PublicSetting::Prefixes);
-        let policy =
-            (is_open && policy::is_public(row) == Some(true)).then_some(PublicSetting::Policy);
-        let acl = match effective_acl(row, row.acl.value) {
-            Acl::Private => None,
-            Acl::PublicRead | Acl::PublicReadWrite if !config.allow_public_access => None,
-            acl @ (Acl::PublicRead | Acl::PublicReadWrite | Acl::AuthenticatedRead) => {
-                Some(PublicSetting::Acl(acl))
-            }
-        };
-        let website = (is_open && serves_objects(row)).then(|| {
-            if has_limited_website(row) {
-                PublicSetting::LimitedWebsite
-            } else {
-                PublicSetting::Website
-            }
-        });
-        let openings = [prefixes, policy, acl, website];
-        let has_object_acls =
-            config.allow_public_access && effective_acl(row, Acl::PublicRead) == Acl::PublicRead;
-        Self { settings: openings.into_iter().flatten().collect(), has_object_acls }
+    /// `allows_unsigned` is the option `allow_public_access`.
+    pub fn of(row: &BucketRow, allows_unsigned: bool) -> Self {
+        let ways = Readers::of(row, allows_unsigned).list_public_ways();
+        let is_open_to = |who, wanted| ways.iter().any(|it| it.setting == wanted && it.who == who);
+        let mut settings = Vec::new();
+        if is_open_to(Who::Anybody, WaySetting::Prefixes) {
+            settings.extend(row.public_read.value.clone().map(PublicSetting::Prefixes));
+        }
+        if is_open_to(Who::Anybody, WaySetting::Policy) && policy::is_public(row) == Some(true) {
+            settings.push(PublicSetting::Policy);
+        }
+        let acl = row.acl.value;
+        let grantee = if acl == Acl::AuthenticatedRead { Who::EveryKey } else { Who::Anybody };
+        if is_open_to(grantee, WaySetting::BucketAcl) {
+            settings.push(PublicSetting::Acl(acl));
+        }
+        if serves_website(row, allows_unsigned) && serves_objects(row) {
+            settings.push(match has_limited_website(row) {
+                true => PublicSetting::LimitedWebsite,
+                false => PublicSetting::Website,
+            });
+        }
+        Self { settings, has_object_acls: is_open_to(Who::Anybody, WaySetting::ObjectAcl) }
     }
 
     pub fn is_public(&self) -> bool {
@@ -143,8 +142,4 @@ pub fn effective_acl(row: &BucketRow, acl: Acl) -> Acl {
 /// Whether `RestrictPublicBuckets` overrides the bucket's public settings.
 pub fn is_restricted(row: &BucketRow) -> bool {
     row.public_access_block.value.is_some_and(|block| block.restrict)
-}
-
-pub(super) fn has_open_website(row: &BucketRow) -> bool {
-    row.website.value.is_some() && !is_restricted(row)
 }

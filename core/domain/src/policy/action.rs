@@ -104,6 +104,10 @@ const BUCKET_ACTIONS: &[&str] = &[
     "PutReplicationConfiguration",
 ];
 
+/// The actions that reveal an object: its content, or its key.
+pub(crate) const READS_AND_LISTINGS: &[&str] =
+    &["GetObject", "GetObjectVersion", "ListBucket", "ListBucketVersions"];
+
 /// Operations whose action has another name.
 const OPERATION_ACTIONS: &[(&str, &str)] = &[
     ("CompleteMultipartUpload", "PutObject"),
@@ -169,13 +173,13 @@ pub fn for_operation(op: &'static str, names_version: bool) -> &'static str {
 }
 
 /// A set of actions: a bit for each of [`all_actions`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct ActionSet(u128);
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ActionSet(u128);
 
 const _: () = assert!(OBJECT_ACTIONS.len() + BUCKET_ACTIONS.len() <= u128::BITS as usize);
 
 impl ActionSet {
-    pub(super) fn select(is_member: impl Fn(&str, ActionScope) -> bool) -> Self {
+    pub(crate) fn select(is_member: impl Fn(&str, ActionScope) -> bool) -> Self {
         let members =
             all_actions().enumerate().filter(|(_, (name, scope))| is_member(name, *scope));
         Self(members.fold(0, |set, (at, _)| set | 1 << at))
@@ -186,16 +190,35 @@ impl ActionSet {
         Self::select(|name, _| name.eq_ignore_ascii_case(wanted))
     }
 
-    pub(super) fn union(self, other: Self) -> Self {
+    /// The actions with these names, without `s3:`.
+    pub fn from_names(names: &[&str]) -> Self {
+        Self::select(|name, _| names.contains(&name))
+    }
+
+    pub(crate) fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    pub(super) fn complement(self) -> Self {
+    pub(crate) fn intersection(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+
+    pub(crate) fn complement(self) -> Self {
         Self(!self.0)
     }
 
-    pub(super) fn intersects(self, other: Self) -> bool {
+    pub fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
+    }
+
+    pub(crate) fn has_only_bucket_actions(self) -> bool {
+        !self.intersects(Self::select(|_, scope| scope == ActionScope::Object))
+    }
+
+    /// The names of the actions, without `s3:`.
+    pub fn list_names(self) -> impl Iterator<Item = &'static str> {
+        let members = all_actions().enumerate().filter(move |(at, _)| self.0 & (1 << at) != 0);
+        members.map(|(_, (name, _))| name)
     }
 }
 

@@ -25,7 +25,7 @@ impl Budget {
         self.0.get().map(drop)
     }
 
-    pub(super) fn is_exceeded(&self) -> bool {
+    pub(crate) fn is_exceeded(&self) -> bool {
         self.0.get().is_none()
     }
 }

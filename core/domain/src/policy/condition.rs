@@ -153,6 +153,32 @@ impl PolicyCondition {
             }
     }
 
+    /// Whether it compares a value only with texts that contain the ID of the sender's access key,
+    /// such as `home/${aws:username}/*`.
+    pub(super) fn needs_username(&self) -> bool {
+        let ValueMatcher::Text(values) = &self.matcher else { return false };
+        !self.is_negated
+            && !self.if_exists
+            && self.quantifier.is_none()
+            && values.iter().all(Pattern::needs_username)
+    }
+
+    /// Decides a condition on the sender's ID for all access keys that [`Self::list_senders`] does
+    /// not name. It is unknown if these may differ, as for a value with a wildcard.
+    #[allow(clippy::wildcard_enum_match_arm, reason = "the others name no key exactly")]
+    pub(super) fn evaluate_for_other_keys(&self) -> Truth {
+        match &self.matcher {
+            ValueMatcher::Null(wants_absence) => Truth::from(!wants_absence),
+            ValueMatcher::Text(values) if values.iter().all(Pattern::is_fixed) => {
+                Truth::from(self.is_negated)
+            }
+            ValueMatcher::Arn(values) if values.iter().flatten().all(Pattern::is_fixed) => {
+                Truth::from(self.is_negated)
+            }
+            _ => Truth::Unknown,
+        }
+    }
+
     /// Whether the condition holds only for senders that its values name, so that a statement with
     /// it is not public.
     #[allow(clippy::wildcard_enum_match_arm, reason = "the others name no sender")]
@@ -178,9 +204,7 @@ impl PolicyCondition {
     /// or for all others.
     #[allow(clippy::wildcard_enum_match_arm, reason = "the others name no sender")]
     pub(super) fn list_senders(&self, holds: bool) -> Vec<String> {
-        if !matches!(self.key, ConditionKey::Username | ConditionKey::PrincipalArn)
-            || self.is_negated == holds
-        {
+        if !self.key.has_key_id() || self.is_negated == holds {
             return Vec::new();
         }
         let read_arn = |parts: &Vec<Pattern>| {

@@ -184,6 +184,38 @@ impl ConditionKey {
         matches!(self, Self::ExistingTag(_) | Self::RequestTag(_) | Self::RequestTagKeys)
     }
 
+    /// The key of the object's tag whose value this is.
+    pub(super) fn existing_tag(&self) -> Option<&str> {
+        if let Self::ExistingTag(tag) = self { Some(tag) } else { None }
+    }
+
+    /// Whether the value contains the ID of the sender's access key.
+    pub(super) fn has_key_id(&self) -> bool {
+        matches!(self, Self::Username | Self::PrincipalArn)
+    }
+
+    /// The values of a key that depends on nothing but the sender. `sender` is the ID of an access
+    /// key, or `None` for an unsigned request. Any other key is unread.
+    #[allow(clippy::wildcard_enum_match_arm, reason = "the others depend on the request")]
+    pub fn read_from_sender(&self, sender: Option<&str>) -> KeyValues {
+        let value = match self {
+            Self::Username => sender.map(str::to_owned),
+            Self::PrincipalArn => sender.map(access_key_arn),
+            Self::PrincipalType => Some(sender.map_or("Anonymous", |_| "User").to_owned()),
+            Self::PrincipalAccount => sender.is_none().then(|| "anonymous".to_owned()),
+            Self::PrincipalIsService => sender.map(|_| false.to_string()),
+            Self::ViaService => Some(false.to_string()),
+            Self::ForeignSender | Self::AwsOnly | Self::Absent => None,
+            _ => return KeyValues::Unread,
+        };
+        KeyValues::Known(value.into_iter().collect())
+    }
+
+    /// The name of a key that can be a variable.
+    pub(super) fn variable_name(&self) -> &'static str {
+        KEYS.iter().find(|(_, key)| key == self).map_or_default(|(name, _)| *name)
+    }
+
     pub(super) fn has_many_values(&self) -> bool {
         *self == Self::RequestTagKeys
     }

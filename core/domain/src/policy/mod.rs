@@ -6,6 +6,7 @@
 
 pub mod action;
 mod budget;
+pub(crate) mod clause;
 mod condition;
 pub mod denials;
 mod document;
@@ -51,7 +52,7 @@ enum Effect {
 
 /// The flags of resources and principals are true for `NotResource` and `NotPrincipal`.
 #[derive(Clone, Debug, PartialEq)]
-struct Statement {
+pub(crate) struct Statement {
     effect: Effect,
     principals: (bool, Principals),
     actions: ActionSet,
@@ -123,7 +124,7 @@ pub fn remove_public_statements(text: &str) -> Result<Option<String>, PolicyErro
 }
 
 /// A stored policy, or why this release cannot read it.
-type ParsedPolicy = Arc<Result<BucketPolicy, PolicyError>>;
+pub(crate) type ParsedPolicy = Arc<Result<BucketPolicy, PolicyError>>;
 
 /// The total size of the documents whose policies one thread caches.
 const CACHE_BYTES_MAX: usize = 128 << 10;
@@ -228,8 +229,7 @@ impl BucketPolicy {
     /// Whether no statement can keep this access key from reading or listing any object or version,
     /// under any condition.
     pub fn hides_nothing_from(&self, key_id: &str) -> bool {
-        let names = ["GetObject", "GetObjectVersion", "ListBucket", "ListBucketVersions"];
-        let reads = ActionSet::select(|name, _| names.contains(&name));
+        let reads = ActionSet::from_names(action::READS_AND_LISTINGS);
         !self.statements.iter().any(|each| {
             each.effect == Effect::Deny
                 && each.actions.intersects(reads)
@@ -275,18 +275,18 @@ impl BucketPolicy {
 
     /// Whether the tags of an object can decide who may use it.
     pub fn depends_on_object_tags(&self) -> bool {
-        self.has_condition_on(|key| matches!(key, ConditionKey::ExistingTag(_)))
+        self.list_object_tags().next().is_some()
+    }
+
+    /// The keys of the tags that can decide who may use an object.
+    pub(crate) fn list_object_tags(&self) -> impl Iterator<Item = &str> {
+        self.conditions().filter_map(|condition| condition.key().existing_tag())
     }
 
     /// Whether a condition is about encryption with a key of the cluster.
     pub fn depends_on_encryption(&self) -> bool {
-        self.has_condition_on(|key| {
-            *key == ConditionKey::WriteHeader("x-amz-server-side-encryption")
-        })
-    }
-
-    fn has_condition_on(&self, predicate: impl Fn(&ConditionKey) -> bool) -> bool {
-        self.conditions().any(|condition| predicate(condition.key()))
+        let header = ConditionKey::WriteHeader("x-amz-server-side-encryption");
+        self.conditions().any(|condition| *condition.key() == header)
     }
 
     fn conditions(&self) -> impl Iterator<Item = &PolicyCondition> {

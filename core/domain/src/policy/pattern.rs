@@ -1,6 +1,6 @@
 //! Texts of a policy with wildcards and variables.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, fmt};
 
 use super::{
     budget::Budget,
@@ -10,7 +10,7 @@ use super::{
 /// A text in which `*` stands for any characters, `?` for one, and `${KEY}` for a value of the
 /// request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Pattern(Vec<PatternToken>);
+pub(crate) struct Pattern(Vec<PatternToken>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum PatternToken {
@@ -58,6 +58,33 @@ impl Pattern {
             rest = after;
         }
         Ok(Self(tokens))
+    }
+
+    /// The pattern for all texts that begin with this one.
+    pub(super) fn from_prefix(prefix: String) -> Self {
+        Self(vec![PatternToken::Text(prefix), PatternToken::AnyText])
+    }
+
+    /// Whether it matches each text that `other` matches. In doubt, the answer is no.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        match &self.0[..] {
+            [PatternToken::Text(prefix), PatternToken::AnyText] => {
+                other.leading_text().starts_with(prefix)
+            }
+            _ => self == other,
+        }
+    }
+
+    /// Whether no text matches both patterns. In doubt, the answer is no.
+    pub(super) fn excludes(&self, other: &Self) -> bool {
+        let own = self.leading_text();
+        let others = other.leading_text();
+        !own.starts_with(others) && !others.starts_with(own)
+    }
+
+    /// The text before the first wildcard or variable.
+    fn leading_text(&self) -> &str {
+        self.0.get(..1).and_then(read_fixed_text).unwrap_or_default()
     }
 
     /// The text of a pattern without wildcards and variables.
@@ -141,6 +168,17 @@ impl Pattern {
     /// Treats variables as `*`.
     pub(super) fn may_match_within(&self, text: &str, budget: &Budget) -> bool {
         match_tokens(&self.0, text, budget).is_some()
+    }
+}
+
+impl fmt::Display for Pattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|token| match token {
+            PatternToken::Text(text) => f.write_str(text),
+            PatternToken::AnyChar => f.write_str("?"),
+            PatternToken::AnyText => f.write_str("*"),
+            PatternToken::Variable(variable) => write!(f, "${{{}}}", variable.0.variable_name()),
+        })
     }
 }
 

@@ -8,16 +8,14 @@ use mews_store::table::{
     public::Acl,
 };
 
-use super::{
-    Omission, OmissionKind,
-    access::{is_key_public, list_new_openings},
-    rule::Candidate,
-};
+use super::{Omission, OmissionKind, rule::Candidate};
 use crate::{
-    bucket::public::effective_acl,
+    bucket::{
+        public::effective_acl,
+        readers::{Object, Readers, Way, Who},
+    },
     encryption::cluster_decryptor,
     lifecycle::{ItemKind, LifecycleItem, find_due_rule},
-    policy::{self, BucketPolicy},
 };
 
 const UNDATED_AND_PUBLIC: &str =
@@ -85,20 +83,7 @@ pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgemen
         return Judgement::Omitted(Omission::new(OmissionKind::MissingKey, message));
     }
     if !arrival.allows_access {
-        let mut openings = list_new_openings(arrival.audience, target, key, config);
-        if arrival.is_foreign {
-            openings
-                .push("the access keys of the other bucket can read all its objects".to_owned());
-        }
-        if candidate.has_outdated_tags
-            && policy::has_property(target, BucketPolicy::depends_on_object_tags)
-        {
-            openings
-                .push("the policy depends on tags, and earlier tags would be restored".to_owned());
-        }
-        if arrival.is_undated && is_key_public(target, key, config) {
-            openings.push(UNDATED_AND_PUBLIC.to_owned());
-        }
+        let openings = list_openings(candidate, arrival);
         if !openings.is_empty() {
             return Judgement::Exposed(openings);
         }
@@ -114,4 +99,33 @@ pub fn judge_candidate(candidate: &Candidate, arrival: &Arrival<'_>) -> Judgemen
         acl = Acl::Private;
     }
     Judgement::Accepted { attrs: AttrValues { tags: tags.clone(), acl }, is_made_private }
+}
+
+/// Describes each reason for which somebody could read the version who could not read it before.
+/// Without consent, it returns with a private ACL, so its own ACL does not count.
+fn list_openings(candidate: &Candidate, arrival: &Arrival<'_>) -> Vec<String> {
+    let Arrival { key, target, audience, .. } = *arrival;
+    let last = Object { key, tags: &candidate.last_tags, acl: Acl::Private };
+    let returning = Object { tags: &candidate.sighting.row.attrs.tags.value, ..last };
+    let present = Readers::of(target, true);
+    let after = present.narrow(returning);
+    let before = audience.map_or_default(|row| Readers::of(row, true)).narrow(last);
+
+    let mut gains = after.list_gains(&before);
+    // A bucket that the undo creates lacks the `Deny` of the former policy, but also all
+    // permissions.
+    if target.policy.value.is_none() {
+        gains.retain(|gain| gain.who != Who::PermittedKeys);
+    }
+    let mut openings: Vec<_> = gains.iter().map(Way::describe).collect();
+    if arrival.is_foreign {
+        openings.push("the access keys of the other bucket can read all its objects".to_owned());
+    }
+    if !after.list_gains(&present.narrow(last)).is_empty() {
+        openings.push("the policy depends on tags, and earlier tags would be restored".to_owned());
+    }
+    if arrival.is_undated && after.may_be_public() {
+        openings.push(UNDATED_AND_PUBLIC.to_owned());
+    }
+    openings
 }

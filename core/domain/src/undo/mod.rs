@@ -6,8 +6,8 @@
 //! * `removal` finds the version that the last deletion of the accident removed.
 //! * `overwrite` finds the time at which the contents of a key replaced other contents.
 //! * [`until`] leaves out the versions that have outlived the accident.
-//! * [`judge`] decides whether the target may get that version, and [`access`] whether it would
-//!   have new readers.
+//! * [`judge`] decides whether the target may get that version, and whether it would have new
+//!   readers. [`access`] dates the settings on which that depends.
 //! * [`source`] reads its rows from all sources, and [`blocks`] gives its blocks references again.
 
 pub mod access;

@@ -12,7 +12,7 @@ use mews_base::{
 use mews_store::table::{
     access::{BucketRow, Lww},
     merge::Row,
-    object::{Content, Meta, MutableAttrs, ObjectRow, VersionSlot, WriteOrder},
+    object::{Content, Meta, MutableAttrs, ObjectRow, Tags, VersionSlot, WriteOrder},
 };
 
 use super::{
@@ -97,9 +97,9 @@ pub struct Candidate {
     /// [`Rule::as_deleted`], from before its deletion.
     pub sighting: Sighting,
     pub audience: Audience,
-    /// The object returns with older tags than it had last. If the bucket's policy depends on tags,
-    /// the newer ones may have kept the object private.
-    pub has_outdated_tags: bool,
+    /// The tags that the version had last, which may be newer than those with which it returns. If
+    /// the bucket's policy depends on tags, the newer ones may have kept the object private.
+    pub last_tags: Tags,
 }
 
 /// The row of the bucket that tells who could read a version.
@@ -474,10 +474,10 @@ impl Rule<'_> {
             Audience::Snapshot(index) => copy.origin == Origin::Snapshot(index),
             Audience::Present | Audience::Unknown => true,
         });
-        let last_tags = seen_by_audience.map(|copy| &copy.row.attrs.tags).max_by_key(|it| it.at);
-        let has_outdated_tags =
-            last_tags.is_some_and(|last| last.at > attrs.tags.at && last.value != attrs.tags.value);
-        Box::new(Candidate { sighting, audience, has_outdated_tags })
+        let seen_tags = seen_by_audience.map(|copy| &copy.row.attrs.tags).max_by_key(|it| it.at);
+        let later_tags = seen_tags.filter(|seen| seen.at > attrs.tags.at);
+        let last_tags = later_tags.unwrap_or(&attrs.tags).value.clone();
+        Box::new(Candidate { sighting, audience, last_tags })
     }
 
     /// The last value from before the time, or else the first. Tags and ACL are dated separately,

@@ -20,7 +20,6 @@ use mews_store::{
 
 use super::{
     OmissionKind,
-    access::list_new_openings,
     judge::{Arrival, Judgement, judge_candidate},
     rule::{
         Audience, Candidate, KeyRecord,
@@ -301,7 +300,11 @@ fn only_settings_that_the_object_has_not_had_open_it() {
     let website = || BucketRow { website: set(Some(Website::default())), ..private() };
     let listed = || BucketRow { acl: set(Acl::PublicRead), ..private() };
     let public_policy = || allow_reads(r#""*""#, private());
-    let key_policy = |row| allow_reads(r#"{"AWS":"GK1"}"#, row);
+    let key_policy = |row| allow_reads(r#"{"AWS":"arn:aws:iam:::user/GK1"}"#, row);
+    let deny_reads = |row: BucketRow| {
+        let policy = public_policy().policy.value.map(|text| text.replace("Allow", "Deny"));
+        BucketRow { policy: set(policy), ..row }
+    };
     let limit = |row: BucketRow| {
         let policy = public_policy().policy.value.map(|text| text.replace("/*", "/other/*"));
         BucketRow { policy: set(policy), website: website().website, ..row }
@@ -316,7 +319,11 @@ fn only_settings_that_the_object_has_not_had_open_it() {
         (Some(open_prefix("other")), open_prefix("k"), true),
         (Some(website()), open_prefix("k"), false),
         (Some(open_prefix("ke")), website(), false),
-        (Some(key_policy(website())), website(), true),
+        (Some(key_policy(website())), website(), false),
+        (Some(limit(private())), website(), true),
+        (Some(deny_reads(website())), website(), true),
+        (Some(deny_reads(private())), private(), false),
+        (Some(deny_reads(private())), limit(private()), true),
         (Some(private()), public_policy(), true),
         (Some(public_policy()), public_policy(), false),
         (Some(private()), listed(), true),
@@ -324,11 +331,55 @@ fn only_settings_that_the_object_has_not_had_open_it() {
         (Some(private()), key_policy(private()), true),
         (Some(key_policy(private())), key_policy(private()), false),
     ];
-    let config = Config { allow_public_access: true, ..Config::default() };
+    let candidate = Case::new(vec![(Snapshot(1), put_at(10))]).find_candidate();
     for (index, (then, now, is_opened)) in cases.into_iter().enumerate() {
-        let openings = list_new_openings(then.as_ref(), &now, b"key", &config);
-        assert_eq!(!openings.is_empty(), is_opened, "case {index}: {openings:?}");
+        assert_eq!(is_exposed(&candidate, then.as_ref(), &now), is_opened, "case {index}");
     }
+}
+
+#[test]
+fn earlier_tags_are_withheld_only_if_they_give_access() {
+    let tags = |value: &str| [("public".to_owned(), value.to_owned())].into();
+    for (effect, last, returning, is_opened) in [
+        ("Allow", "no", "yes", true),
+        ("Allow", "yes", "no", false),
+        ("Allow", "no", "never", false),
+        ("Deny", "yes", "no", true),
+        ("Deny", "no", "yes", false),
+    ] {
+        let policy = format!(
+            r#"{{"Statement":{{"Effect":"{effect}","Principal":"*","Action":"s3:GetObject",
+            "Resource":"arn:aws:s3:::bucket/*",
+            "Condition":{{"StringEquals":{{"s3:ExistingObjectTag/public":"yes"}}}}}}}}"#
+        );
+        let row = BucketRow { policy: set(Some(policy)), ..BucketRow::default() };
+        let mut candidate = Case::new(vec![(Snapshot(1), put_at(10))]).find_candidate();
+        candidate.last_tags = tags(last);
+        candidate.sighting.row.attrs.tags = set(tags(returning));
+        for then in [Some(&row), None] {
+            assert_eq!(
+                is_exposed(&candidate, then, &row),
+                is_opened,
+                "{effect} {last} {returning}"
+            );
+        }
+    }
+}
+
+/// The node forbids public access, which must not count, because a reload can allow it again.
+fn is_exposed(candidate: &Candidate, then: Option<&BucketRow>, now: &BucketRow) -> bool {
+    let arrival = Arrival {
+        key: b"key",
+        target: now,
+        is_foreign: false,
+        audience: then,
+        hidden_null: None,
+        is_undated: false,
+        allows_access: false,
+        config: &Config { allow_public_access: false, ..Config::default() },
+        now: Timestamp(NOW),
+    };
+    matches!(judge_candidate(candidate, &arrival), Judgement::Exposed(_))
 }
 
 #[test]

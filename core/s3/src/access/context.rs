@@ -7,9 +7,7 @@ use mews_domain::{
     data::Version,
     policy::{
         Budget,
-        key::{
-            ConditionKey, KeyValues, LockProperty, RequestValues, TLS_VERSION_MIN, access_key_arn,
-        },
+        key::{ConditionKey, KeyValues, LockProperty, RequestValues, TLS_VERSION_MIN},
     },
 };
 use mews_store::table::object::Tags;
@@ -89,22 +87,21 @@ impl RequestValues for PolicyContext<'_> {
             }
             ConditionKey::CurrentTime => one(Some(date::to_iso8601(self.now))),
             ConditionKey::EpochTime => one(Some((self.now.0 / 1000).to_string())),
-            ConditionKey::Username => one(self.sender.map(str::to_owned)),
-            ConditionKey::PrincipalArn => one(self.sender.map(access_key_arn)),
+            ConditionKey::Username
+            | ConditionKey::PrincipalArn
+            | ConditionKey::PrincipalType
+            | ConditionKey::PrincipalAccount
+            | ConditionKey::PrincipalIsService
+            | ConditionKey::ViaService
+            | ConditionKey::ForeignSender
+            | ConditionKey::AwsOnly
+            | ConditionKey::Absent => key.read_from_sender(self.sender),
             ConditionKey::SignatureVersion => {
                 one(self.sender.map(|_| self.signature_version().to_owned()))
             }
             ConditionKey::AuthType => one(self.sender.map(|_| self.auth_type().to_owned())),
             ConditionKey::ObjectCreation => one(Some(self.creates_object().to_string())),
             ConditionKey::VersionId => one(self.version.map(|version| version.to_string())),
-            ConditionKey::PrincipalType => {
-                one(Some(self.sender.map_or("Anonymous", |_| "User").to_owned()))
-            }
-            ConditionKey::PrincipalAccount => {
-                one(self.sender.is_none().then(|| "anonymous".to_owned()))
-            }
-            ConditionKey::PrincipalIsService => one(self.sender.map(|_| false.to_string())),
-            ConditionKey::ViaService => one(Some(false.to_string())),
             ConditionKey::Region => one(Some(self.config.region.clone())),
             ConditionKey::SignatureAge => {
                 one(self.find_signing_time().map(|at| self.now.0.saturating_sub(at.0).to_string()))
@@ -149,11 +146,7 @@ impl RequestValues for PolicyContext<'_> {
                 // A condition on an entity tag does not keep an object from being overwritten.
                 one(value.filter(|value| *name != "if-none-match" || value == "*"))
             }
-            ConditionKey::ListParameter(_)
-            | ConditionKey::WriteHeader(_)
-            | ConditionKey::ForeignSender
-            | ConditionKey::AwsOnly
-            | ConditionKey::Absent => one(None),
+            ConditionKey::ListParameter(_) | ConditionKey::WriteHeader(_) => one(None),
             ConditionKey::Header("x-amz-content-sha256") => one(self.find_payload_hash()),
             ConditionKey::Header(name) if name.starts_with(sse::CUSTOMER_PREFIX) => {
                 one(self.find_customer_algorithm())

@@ -22,7 +22,7 @@ use crate::{
         versioning::BucketVersioning, website::BucketWebsite,
     },
     error::S3Error,
-    request::acl::canned_name,
+    request::acl::{canned_name, parse_canned},
 };
 
 /// The maximum size of a bucket policy.
@@ -95,6 +95,50 @@ pub fn print_settings(
         }
     }
     Ok(documents)
+}
+
+/// The inverse of [`print_settings`] for the documents that decide who has access. The row gets no
+/// other setting.
+///
+/// # Errors
+/// The first of these documents that a PUT would refuse. A policy is not checked.
+pub fn parse_settings<'a>(
+    documents: impl IntoIterator<Item = (BucketSetting, &'a str)>,
+) -> Result<BucketRow, &'a str> {
+    let mut row = BucketRow::default();
+    for (setting, document) in documents {
+        parse_document(setting, document, &mut row).map_err(|_| document)?;
+    }
+    Ok(row)
+}
+
+fn parse_document(
+    setting: BucketSetting,
+    document: &str,
+    row: &mut BucketRow,
+) -> Result<(), S3Error> {
+    let bytes = document.as_bytes();
+    match setting {
+        BucketSetting::Ownership => row.ownership.value = BucketOwnership::parse(bytes)?,
+        BucketSetting::Policy => row.policy.value = Some(document.to_owned()),
+        BucketSetting::Acl => row.acl.value = parse_canned(document)?,
+        BucketSetting::PublicAccessBlock => {
+            row.public_access_block.value = BucketPublicAccess::parse(bytes)?;
+        }
+        BucketSetting::Website => row.website.value = BucketWebsite::parse(bytes)?,
+        BucketSetting::Creator
+        | BucketSetting::Location
+        | BucketSetting::Quotas
+        | BucketSetting::PublicRead
+        | BucketSetting::Versioning
+        | BucketSetting::ObjectLock
+        | BucketSetting::Cors
+        | BucketSetting::Lifecycle
+        | BucketSetting::Tags
+        | BucketSetting::Encryption
+        | BucketSetting::Notifications => {}
+    }
+    Ok(())
 }
 
 /// `None` if the bucket lacks the setting, or if the setting is no document.

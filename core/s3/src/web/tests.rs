@@ -84,6 +84,17 @@ fn get_redirect(host: &mut Host, path: &str) -> (u16, Option<String>) {
 }
 
 #[test]
+fn website_ends_when_a_reload_forbids_public_access() {
+    let mut host = create_site(None, &["page"]);
+    assert_eq!(get_page(&mut host, "/page").status, 200);
+    host.view_mut().config.allow_public_access = false;
+    assert_eq!(get_page(&mut host, "/page").status, 404);
+    assert_eq!(host.send(Req::get("/bucket/page")).status, 200);
+    host.view_mut().config.allow_public_access = true;
+    assert_eq!(get_page(&mut host, "/page").status, 200);
+}
+
+#[test]
 fn redirect_to_https_keeps_the_target_and_does_not_loop() {
     let mut host = create_site(None, &["a b"]);
     let secure = || Req::get("/a%20b").host(SITE).header("x-forwarded-proto", "https, http");

@@ -1,9 +1,12 @@
 //! A restore gives access only with consent, and shows no object to readers who never had it.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Site, dump_store, restore::is_public};
-use crate::daemon::{ACCESS_KEY, BUCKET};
+use crate::{
+    daemon::{ACCESS_KEY, BUCKET},
+    signed,
+};
 
 const WITHHELD: &str = "only with --allow-access";
 const PUBLIC_ACL: [(&str, &str); 1] = [("x-amz-acl", "public-read")];
@@ -239,4 +242,69 @@ fn interrupted_restore_into_a_new_store_with_another_first_key_is_finished() {
     assert_eq!(new.bucket("default").get("b-second"), "content");
     new.run_ok(&["backup", &backup, "--adopt"]);
     new.run_ok(&["restore", &backup, "--at", "1", "--yes"]);
+}
+
+fn build_public_policy(keys: &str, condition: Option<Value>) -> String {
+    let mut statement = json!({
+        "Effect": "Allow", "Principal": "*",
+        "Action": "s3:GetObject", "Resource": format!("arn:aws:s3:::album/{keys}"),
+    });
+    if let Some(condition) = condition {
+        statement["Condition"] = condition;
+    }
+    json!({ "Statement": statement }).to_string()
+}
+
+fn is_readable(site: &Site, key: &str) -> bool {
+    signed::read_anonymously(&site.daemon, &format!("album/{key}")) == 200
+}
+
+#[test]
+fn private_file_of_a_limited_website_is_not_restored_into_a_public_bucket() {
+    let site = Site::start();
+    let album = site.create_bucket("album");
+    album.put("public/page", b"page");
+    album.put("passport", b"private");
+    album.configure("policy", &build_public_policy("public/*", None));
+    site.run_ok(&["bucket", "website", "album", "--allow"]);
+    let backup = site.path("backup");
+    site.run_ok(&["backup", &backup]);
+    for key in ["public/page", "passport"] {
+        album.send_ok("DELETE", (key, ""), &[], b"");
+    }
+    album.configure("policy", &build_public_policy("*", None));
+
+    site.expect(&["restore", &backup, "--yes"], 1, "(passport), which would become public");
+    assert_eq!(["public/page", "passport"].map(|key| album.get(key)), ["page", "404"]);
+}
+
+#[test]
+fn tags_that_publish_an_object_return_only_with_consent() {
+    let site = Site::start();
+    let album = site.create_bucket("album");
+    let condition = json!({ "StringEquals": { "s3:ExistingObjectTag/public": "yes" } });
+    album.configure("policy", &build_public_policy("*", Some(condition)));
+    let keys = ["deleted", "overwritten", "untagged", "public"];
+    for key in keys {
+        album.send_ok("PUT", (key, ""), &[("x-amz-tagging", "public=yes&year=2026")], b"photo");
+    }
+    let backup = site.path("backup");
+    site.run_ok(&["backup", &backup]);
+    album.send_ok("DELETE", ("deleted", ""), &[], b"");
+    album.put("overwritten", b"encrypted");
+    album.send_ok("DELETE", ("untagged", "tagging="), &[], b"");
+
+    let restore = ["restore", &backup, "--yes"];
+    let attack = [&restore[..], &["--overwrite", "--objects-only"]].concat();
+    site.expect(&attack, 1, "without the tags that give access");
+    site.expect(&restore, 1, "the tags that give access to 3 objects");
+    assert_eq!(keys.map(|key| album.get(key)), ["photo"; 4]);
+    assert_eq!(keys.map(|key| is_readable(&site, key)), [false, false, false, true]);
+    for key in keys {
+        let tags = album.send_ok("GET", (key, "tagging="), &[], b"");
+        assert!(tags.contains("2026"), "{key} lacks its other tag");
+    }
+
+    site.expect(&[&restore[..], &["--allow-access"]].concat(), 0, "make public 3 objects");
+    assert_eq!(keys.map(|key| is_readable(&site, key)), [true; 4]);
 }

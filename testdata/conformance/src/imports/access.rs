@@ -1,7 +1,5 @@
 //! Nobody gains access by an import.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
 use super::{
@@ -13,7 +11,6 @@ use super::{
 use crate::{
     daemon::{BUCKET, Daemon},
     signed::{self, BucketAccess},
-    wire::RawConnection,
 };
 
 /// A statement about everybody's reading of the objects that match `keys`.
@@ -28,10 +25,7 @@ fn build_policy(statements: &[Value]) -> String {
 
 /// The status of an unsigned GET.
 fn read_anonymously(daemon: &Daemon, key: &str) -> u16 {
-    let host = daemon.s3();
-    let mut connection = RawConnection::try_connect(host).expect("the daemon listens");
-    connection.send(format!("GET /{BUCKET}/{key} HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes());
-    connection.response(false, Duration::from_secs(20)).expect("a response").status
+    signed::read_anonymously(daemon, &format!("{BUCKET}/{key}"))
 }
 
 #[test]
@@ -100,4 +94,30 @@ fn access_to_a_bucket_that_clients_have_written_to_returns_only_with_consent() {
     let output = stores.import_garage(&["--yes", "--allow-access", "--json"]).output();
     assert_omitted(&parse_incomplete(&output.expect("it runs")), &["newer in the cluster"]);
     assert_eq!(read_all(), ([200; 3], 200));
+}
+
+#[test]
+fn tags_that_publish_an_object_need_consent_only_after_the_cutover() {
+    let stores = start_empty();
+    let ImportPair { source, target } = &stores;
+    let mut statement = build_statement("Allow", "*");
+    statement["Condition"] = json!({ "StringEquals": { "s3:ExistingObjectTag/public": "yes" } });
+    send_with(source, "PUT ?policy=", &[], &build_policy(&[statement]));
+    send_with(source, "PUT photo", &[("x-amz-tagging", "public=yes")], "photo");
+    stores.import_all();
+    assert_eq!(read_anonymously(target, "photo"), 200);
+
+    send_with(target, "PUT new", &[], "after the cutover");
+    let private =
+        "<Tagging><TagSet><Tag><Key>public</Key><Value>no</Value></Tag></TagSet></Tagging>";
+    send_with(target, "PUT photo?tagging=", &[], private);
+    for args in [&["--diff"][..], &["--yes"], &["--yes", "--overwrite"]] {
+        let output = stores.import_garage(args).arg("--json").output().expect("it runs");
+        assert_omitted(&parse_incomplete(&output), &["the tags that give access to 1 object"]);
+        assert_eq!(read_anonymously(target, "photo"), 403, "{args:?}");
+    }
+    parse_summary(
+        &stores.import_garage(&["--yes", "--allow-access", "--json"]).output().expect("it runs"),
+    );
+    assert_eq!(read_anonymously(target, "photo"), 200);
 }
