@@ -9,6 +9,8 @@ pub(crate) mod grant;
 pub(crate) mod many;
 mod others;
 #[cfg(test)]
+mod readers_tests;
+#[cfg(test)]
 mod tests;
 mod website;
 
