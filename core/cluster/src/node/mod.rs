@@ -442,7 +442,7 @@ impl Node {
             self.publish_view(now);
         }
         self.jobs.report_lag(&mut self.cluster);
-        if watch_access_rows(now.mono, &mut self.cluster) {
+        if watch_access_rows(now, &mut self.cluster) {
             self.jobs.schedule.make_due(now.mono, Job::Access);
         }
         self.jobs.watch_drops(now, &mut self.cluster);

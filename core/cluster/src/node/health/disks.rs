@@ -144,7 +144,7 @@ impl Disks {
             }
         }
         cluster.membership.info.disks = disks;
-        if watch_access_rows(now.mono, cluster) {
+        if watch_access_rows(now, cluster) {
             schedule.make_due(now.mono, Job::Access);
         }
         if has_news {

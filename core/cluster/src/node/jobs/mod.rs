@@ -116,7 +116,7 @@ impl Jobs {
                 self.schedule.end_run(now.mono, job, JobOutcome::Done);
                 continue;
             }
-            if job == Job::Access && !is_access_job_due(now.mono, cluster) {
+            if job == Job::Access && !is_access_job_due(now, cluster) {
                 self.schedule.end_run(now.mono, job, JobOutcome::Done);
                 continue;
             }

@@ -123,6 +123,14 @@ impl Membership {
         uplinks
     }
 
+    /// Whether a connected peer reports a working line to a node. Gossip also has lines to dead
+    /// nodes that have missed writes, but without a round trip.
+    pub(super) fn is_reached_by_peer(&self, node: NodeId) -> bool {
+        let infos = self.up_peers().filter_map(|(_, peer)| peer.info.as_ref());
+        let mut lines = infos.flat_map(|info| &info.network.lines);
+        lines.any(|line| line.peer == node && line.rtt_micros.is_some())
+    }
+
     pub(in crate::node) fn list_lines(&self) -> Vec<Line> {
         let peers = self.peers.iter().filter(|(_, peer)| peer.is_admitted || peer.missed_bytes > 0);
         let lines = peers.map(|(id, peer)| Line {

@@ -1,9 +1,9 @@
 //! Tracks whether this node may have missed a revocation: a deleted key or token, or a bucket that
 //! was made private.
 //!
-//! Revocations go to every connected node. One that was off, cut off or unable to write trusts its
-//! own rows again once [`Job::Access`](crate::job::Job::Access) has compared the full-copy tables
-//! with a quorum, from beginning to end without another fault.
+//! Revocations go to every connected node. One that was off, cut off, unable to write or unable to
+//! reach a running member trusts its own rows again once [`Job::Access`](crate::job::Job::Access)
+//! has compared the full-copy tables with a quorum, from beginning to end without another fault.
 //!
 //! Without a quorum, the job compares with all nodes of this node's *side*: the storage nodes that
 //! can answer it. That is enough if they are a read quorum in every partition, because
@@ -11,15 +11,26 @@
 
 use std::time::Duration;
 
-use mews_base::{id::NodeId, time::Instant};
+use mews_base::{
+    id::NodeId,
+    time::{Instant, Now},
+};
 use mews_store::block::status::DiskState;
+use mews_wire::limits::PING_INTERVAL;
 
+use super::GOSSIP_INTERVAL;
 use crate::{
     job::JobOutcome, node::state::ClusterState, problem::code, rpc::ACK_LIFETIME, view::AccessRows,
 };
 
 /// The pause after a comparison for which the peers were not ready.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// For this long, the peers may still report a line to a member that has fallen silent for all of
+/// them: each notices that at its own ping, and then needs a round or two of gossip. Requests would
+/// meanwhile wait for a quorum of silent nodes, also in a primary zone that needs none.
+const OUTDATED_LINE_TIME: Duration =
+    PING_INTERVAL.saturating_add(GOSSIP_INTERVAL.saturating_mul(2));
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ComparisonState {
@@ -100,22 +111,22 @@ impl FullCopySync {
 /// Returns whether the comparison is due. Needs no timeout of its own, because jobs wake the node
 /// every second.
 #[must_use]
-pub(in crate::node) fn watch_access_rows(now: Instant, cluster: &mut ClusterState) -> bool {
+pub(in crate::node) fn watch_access_rows(now: Now, cluster: &mut ClusterState) -> bool {
     let side = find_side(cluster);
     cluster.membership.full_copy_sync.record_side(side);
-    if !can_store_revocations(cluster) {
+    if !can_store_revocations(now, cluster) {
         cluster.membership.full_copy_sync.distrust_rows();
     }
     is_access_job_due(now, cluster)
 }
 
-pub(in crate::node) fn is_access_job_due(now: Instant, cluster: &ClusterState) -> bool {
+pub(in crate::node) fn is_access_job_due(now: Now, cluster: &ClusterState) -> bool {
     let FullCopySync { state, not_before, retry_at, side } = &cluster.membership.full_copy_sync;
     let ring = &cluster.view.ring;
     *state == ComparisonState::Needed
-        && *not_before.max(retry_at) <= now
+        && *not_before.max(retry_at) <= now.mono
         && ring.members().len() > 1
-        && can_store_revocations(cluster)
+        && can_store_revocations(now, cluster)
         && match side {
             Some(side) => ring.has_all_read_quorums(side),
             None => iter_answering_nodes(cluster).count() >= ring.full_copy().sync_quorum(),
@@ -125,8 +136,9 @@ pub(in crate::node) fn is_access_job_due(now: Instant, cluster: &ClusterState) -
 /// Whether revocations are sent to this node, and its database takes and keeps them.
 ///
 /// Without a quorum, a full disk is no obstacle: its side can confirm no revocation, and the
-/// comparison fails by itself if it has a row to store.
-fn can_store_revocations(cluster: &ClusterState) -> bool {
+/// comparison fails by itself if it has a row to store. Nor is a broken line, because a side has no
+/// quorum to ask instead, and would refuse all requests.
+fn can_store_revocations(now: Now, cluster: &ClusterState) -> bool {
     let info = &cluster.membership.info;
     let lacks_quorum = cluster.membership.full_copy_sync.side.is_some();
     let is_usable = |state| state == DiskState::Ok || (state == DiskState::Full && lacks_quorum);
@@ -134,6 +146,22 @@ fn can_store_revocations(cluster: &ClusterState) -> bool {
         && !cluster.view.recovering
         && !info.disks.iter().any(|disk| disk.is_metadata && !is_usable(disk.state))
         && !info.problems.iter().any(|problem| problem.is(code::DATABASE_DAMAGED))
+        && (lacks_quorum || !is_beyond_broken_line(now, cluster))
+}
+
+/// Whether a member runs that cannot send its revocations to this node, while a quorum has them.
+fn is_beyond_broken_line(now: Now, cluster: &ClusterState) -> bool {
+    let ClusterState { membership, view, .. } = cluster;
+    let replicas = view.ring.full_copy();
+    // A node that is a read quorum by itself would only ask itself.
+    if replicas.read_quorum() == 1 && replicas.nodes.contains(&view.node) {
+        return false;
+    }
+    view.iter_absent_members().any(|member| {
+        membership.downtime(member, now) >= OUTDATED_LINE_TIME
+            && !membership.is_locked_out(member)
+            && membership.is_reached_by_peer(member)
+    })
 }
 
 /// The storage nodes that can answer a read of the full-copy tables.

@@ -2,6 +2,7 @@
 #![allow(clippy::wildcard_enum_match_arm)]
 
 mod absences;
+mod broken_lines;
 mod disks;
 mod first_layout;
 mod forks;

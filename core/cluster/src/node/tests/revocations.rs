@@ -20,7 +20,7 @@ use crate::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn assess_access_rows(net: &Net, host: usize) -> AccessRows {
+pub(super) fn assess_access_rows(net: &Net, host: usize) -> AccessRows {
     net.node(host).cluster.build_request_view(false).access_rows
 }
 
@@ -122,7 +122,7 @@ fn comparison_after_a_failed_commit_waits_for_the_end_of_that_write() {
 }
 
 /// Seven nodes, of which 0 and 1 are the primary zone.
-fn start_two_sites() -> Net {
+pub(super) fn start_two_sites() -> Net {
     let hosts: Vec<usize> = (0..7).collect();
     let mut net = start_quickstart_mesh(hosts.len());
     let applied = net.with_node(0, |node, now| {
