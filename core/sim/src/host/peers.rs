@@ -52,6 +52,12 @@ impl Host {
         Ok(answer)
     }
 
+    /// Reports a missed write with its size, as the real host does. Simulated ones count no bytes.
+    #[cfg(test)]
+    pub(crate) fn record_missed_write(&mut self, peer: NodeId, bytes: usize) {
+        self.process.as_mut().expect("the host runs").node.record_missed_write(peer, bytes);
+    }
+
     /// Reports a connection that the node has dialled.
     pub fn link_up(
         &mut self,

@@ -1,5 +1,5 @@
-//! The times of writes that the table cannot show, because its sizes are small and its disks take
-//! no time.
+//! The times of requests that the table cannot show, because its sizes are small, its disks take no
+//! time, and all its nodes answer.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use mews_core::{
 use super::play::{ROUND_TRIP, build_plan};
 use crate::{
     client::{ClientRequest, TestContent},
+    host::Crash,
     scripts::writes_object_row,
     stress::Stress,
     swarm::RunPlan,
@@ -78,6 +79,21 @@ fn head_directly_after_a_put_between_homes_needs_no_repair() {
         time_request(stress, &put_small(number));
         let took = time_request(stress, &ClientRequest::Head(KEY.to_owned()));
         assert!(took < ROUND_TRIP * 3 / 2, "{took:?}");
+    }
+}
+
+#[test]
+fn get_takes_one_round_trip_beside_a_dead_node_that_has_missed_writes() {
+    let stress = &mut start_cluster(&[0, 1, 2]);
+    stress.stop_host(2, Crash::Kill);
+    // The gossip of host 1 then keeps its line to the dead host.
+    let dead = stress.cluster.hosts[2].node;
+    stress.cluster.hosts[1].record_missed_write(dead, 1000);
+    for second in 0..40 {
+        stress.expect_status(1, &put_small(second), 200).unwrap();
+        wait(stress, Duration::from_secs(1));
+        let took = time_request(stress, &ClientRequest::Get(KEY.to_owned()));
+        assert!(took < ROUND_TRIP * 3 / 2, "{took:?} after {second} s");
     }
 }
 

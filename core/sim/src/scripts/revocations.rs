@@ -1,5 +1,6 @@
-//! Keys are deleted on both sides of a complete cut. No side may serve a key whose deletion was
-//! confirmed, once it has had the time to notice the cut.
+//! Keys are deleted on both sides of a complete cut, and at both ends of a broken line that no node
+//! can relay. No host may serve a key whose deletion was confirmed, once it has had the time to
+//! notice the fault.
 
 use std::time::Duration;
 
@@ -23,6 +24,15 @@ const SMALL_ZONE: [usize; 2] = [1, 3];
 
 /// A silent connection ends after 15 seconds.
 const DETECTION_TIME: Duration = Duration::from_secs(17);
+
+/// After that, a node waits seven seconds for its peers to lose the member too.
+const BROKEN_LINE_DETECTION_TIME: Duration = Duration::from_secs(25);
+
+/// A lost connection causes a sync, which would also bring a revocation.
+const SYNC_TIME: Duration = Duration::from_mins(1);
+
+/// After a cut, a relayed connection may come first. It stays for a minute beside the direct one.
+const RELAY_LIFETIME: Duration = Duration::from_mins(2);
 
 const CUTS: usize = 3;
 
@@ -70,7 +80,44 @@ fn revoke_during_cuts(stress: &mut Stress) -> Result<(), String> {
         stress.wait_until("the cut does not heal", SCRIPT_TIMEOUT, SECOND, Stress::check_mesh)?;
         wait(stress, 30 * SECOND)?;
     }
-    Ok(())
+    revoke_beyond_broken_line(stress)
+}
+
+/// Two hosts lose their line, and both reach all others.
+fn revoke_beyond_broken_line(stress: &mut Stress) -> Result<(), String> {
+    let one = stress.rng.pick(&HOSTS);
+    let others: Vec<usize> = HOSTS.into_iter().filter(|host| *host != one).collect();
+    let ends = [one, stress.rng.pick(&others)];
+    let kept = create_reader(stress)?;
+    let early = [create_reader(stress)?, create_reader(stress)?];
+    let late = [create_reader(stress)?, create_reader(stress)?];
+    let unused = create_reader(stress)?;
+    wait(stress, RELAY_LIFETIME)?;
+    // The present connections stay, but nobody can open a new one, as a relay would need.
+    stress.cluster.net.do_names_fail = true;
+    partition_hosts(stress, &ends[..1], &ends[1..]);
+    for (keys, detection_time) in [(early, BROKEN_LINE_DETECTION_TIME), (late, Duration::ZERO)] {
+        let detected = stress.cluster.world.now.after(detection_time);
+        for (host, key) in ends.into_iter().zip(&keys) {
+            delete_key(stress, host, key)?;
+        }
+        stress.run_until(detected.max(stress.cluster.world.now))?;
+        for key in &keys {
+            ends.into_iter().try_for_each(|host| check_refusal(stress, host, key))?;
+        }
+        wait(stress, SYNC_TIME)?;
+    }
+    HOSTS.into_iter().try_for_each(|host| check_access(stress, host, &kept))?;
+    // No request fetches this deletion, so the other end must catch up when the line returns.
+    delete_key(stress, ends[0], &unused)?;
+    let view = stress.cluster.hosts[ends[0]].view().ok_or("the host is down")?;
+    if view.is_up(stress.cluster.hosts[ends[1]].node) {
+        return Err(format!("the hosts {ends:?} have found a relay"));
+    }
+    stress.cluster.net.do_names_fail = false;
+    stress.cluster.net.heal(&mut stress.cluster.world);
+    stress.wait_until("the line does not return", SCRIPT_TIMEOUT, SECOND, Stress::check_mesh)?;
+    HOSTS.into_iter().try_for_each(|host| check_refusal(stress, host, &unused))
 }
 
 fn revoke_during_cut(stress: &mut Stress, minority: &[usize]) -> Result<(), String> {
@@ -112,13 +159,15 @@ fn create_reader(stress: &mut Stress) -> Result<KeyPair, String> {
     let grant =
         json!({ "bucketId": bucket["id"], "accessKeyId": key.id, "permissions": { "read": true } });
     stress.call_admin(0, Call::AllowBucketKey, "", &grant)?;
-    for host in HOSTS {
-        match read_with_key(stress, host, &key, 0)? {
-            200 => {}
-            status => return Err(format!("host {host} answers a new key with {status}")),
-        }
-    }
+    HOSTS.into_iter().try_for_each(|host| check_access(stress, host, &key))?;
     Ok(key)
+}
+
+fn check_access(stress: &mut Stress, host: usize, key: &KeyPair) -> Result<(), String> {
+    match read_with_key(stress, host, key, 0)? {
+        200 => Ok(()),
+        status => Err(format!("host {host} answers a valid key with {status}")),
+    }
 }
 
 fn delete_key(stress: &mut Stress, host: usize, key: &KeyPair) -> Result<(), String> {
