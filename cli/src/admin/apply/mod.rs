@@ -1,6 +1,7 @@
 //! `mews apply`: changes the cluster to match a file.
 
 mod check;
+mod closures;
 mod drift;
 mod file;
 mod namesakes;
@@ -106,25 +107,27 @@ pub fn run_apply(client: &Client, args: &ApplyArgs) -> Result<Output, Failure> {
     let dir = path.parent().unwrap_or(Path::new(""));
     check::check_changes(&changes, &current, dir).map_err(refuse_file)?;
     // A differing secret must not hold back the other changes, so it only fails the result.
-    let differences = secrets::find_differences(client, &wanted, &current, dir);
+    let mut failures = secrets::find_differences(client, &wanted, &current, dir);
     let drift = drift::find_drift(&wanted, &current);
     if !args.diff {
+        let closures = closures::list_closures(&wanted, &current);
         let client = client.with_minimal_responses();
         let mut applier = ChangeApplier::new(&client);
         applier.secrets_dir = dir.to_owned();
         applier.key_ids.extend(current.keys.into_iter().map(|(name, it)| (name, it.access_key_id)));
         applier.bucket_ids.extend(current.buckets.into_iter().map(|(name, it)| (name, it.id)));
         applier.apply_all(&changes, current.layout.map_or(0, |layout| layout.version))?;
+        failures.extend(closures::send_closures(&client, applier, &closures));
     }
     let listed: Vec<_> = changes.iter().map(|change| change.to_json(Dialect::Apply)).collect();
     let json = json!({ "applied": !args.diff, "changes": listed, "drift": drift });
-    let page = match (&changes[..], &differences[..]) {
+    let page = match (&changes[..], &failures[..]) {
         ([], [_, ..]) => Page::new(),
         _ => show_changes(&changes, args.diff),
     };
     let page = page.append(drift::show_drift(&drift));
-    let fails = !differences.is_empty() || (args.diff && !changes.is_empty());
-    Ok(Output::with_page(json, page).with_failure(fails.then(|| differences.join("\n"))))
+    let fails = !failures.is_empty() || (args.diff && !changes.is_empty());
+    Ok(Output::with_page(json, page).with_failure(fails.then(|| failures.join("\n"))))
 }
 
 fn show_changes(changes: &[Change], diff: bool) -> Page {

@@ -162,7 +162,7 @@ fn plan_bucket(
 }
 
 /// The bucket's entry for a key.
-fn find_grant<'a>(
+pub fn find_grant<'a>(
     bucket: &'a GetBucketInfoResponse,
     key: Option<&GetKeyInfoResponse>,
 ) -> Option<&'a GetBucketInfoKey> {
@@ -171,7 +171,7 @@ fn find_grant<'a>(
 }
 
 /// The permissions to grant to a key, and those to revoke.
-fn compare_permissions(desired: [bool; 3], grant: Option<&GetBucketInfoKey>) -> [[bool; 3]; 2] {
+pub fn compare_permissions(desired: [bool; 3], grant: Option<&GetBucketInfoKey>) -> [[bool; 3]; 2] {
     let whole = grant.map_or_default(|it| it.permissions);
     let has = [whole.read, whole.write, whole.owner];
     let to_grant = std::array::from_fn(|at| desired[at] && !has[at]);

@@ -1,6 +1,7 @@
 //! Several daemons as a cluster on one machine: real processes with configuration files,
 //! administrated with `mews`. The network between them can partition nodes.
 
+mod apply;
 mod cases;
 mod certificates;
 // The proxies between the nodes need `/proc`.

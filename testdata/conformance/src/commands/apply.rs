@@ -199,6 +199,8 @@ fn differing_secret_fails_after_the_other_changes_are_applied() {
     cli.expect_err(&apply, 1, "key app: its secret differs");
     cli.run_ok(&["bucket", "info", "photos"]);
 
+    // This token may not ask whether a node is down, which a revocation in the file would need.
+    fs::write(&file, format!("{key}[buckets.photos]\npublic = false")).expect("written");
     let scope = "ListKeys,GetKeyInfoWithoutSecret,ListBuckets,GetBucketInfo";
     let narrow = cli.json(&["token", "create", "job", "--scope", scope]);
     let narrow = narrow["secretToken"].as_str().expect("a token");

@@ -1,6 +1,9 @@
 use serde_json::{Value, json};
 
-use super::{super::file, *};
+use super::{
+    super::{closures::list_closures, file},
+    *,
+};
 use crate::admin::{change::Dialect, value::sample};
 
 const FILE: &str = r#"
@@ -250,4 +253,41 @@ fn omitted_tags_stay_and_an_empty_list_removes_them() {
     assert_eq!(plan_role("zone = 'home'"), "");
     assert!(plan_role("zone = 'office'").ends_with("zone office, 1 TB, tags ssd"));
     assert!(plan_role("zone = 'home'\ntags = []").ends_with("zone home, 1 TB"));
+}
+
+#[test]
+fn closures_are_the_declared_revocations_that_the_plan_lacks() {
+    let text = r#"
+        [keys.phone]
+        create_bucket = false
+        [keys.new]
+        create_bucket = false
+        [buckets.photos]
+        website = false
+        public = false
+        allow = { phone = ["read"], new = [] }
+        [buckets.silent]
+        allow = { phone = ["read", "write", "owner"] }
+        [buckets.new]
+        public = false
+    "#;
+    let wanted = file::parse_state(text).expect("it is right");
+    let list_lines = |current: &Value| -> Vec<String> {
+        let closures = list_closures(&wanted, &sample(current));
+        closures.iter().map(|it| it.describe(Dialect::Apply)).collect()
+    };
+    let closed = json!({
+        "keys": { "phone": { "accessKeyId": "GK1" } }, "buckets": { "photos": {}, "silent": {} },
+    });
+    let expected = [
+        "- key phone: revoke permission to create buckets",
+        "- bucket photos: disable website",
+        "- bucket photos: disable public read access",
+        "- bucket photos: revoke from phone: write, own",
+    ];
+    assert_eq!(list_lines(&closed), expected);
+
+    let mut open = matching_state();
+    open["buckets"]["photos"]["keys"][0]["permissions"]["owner"] = json!(true);
+    assert_eq!(list_lines(&open), [""; 0]);
 }
