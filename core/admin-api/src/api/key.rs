@@ -60,7 +60,8 @@ pub struct GetKeyInfoResponse {
     pub expired: bool,
     pub permissions: KeyFlags,
     pub buckets: Vec<KeyInfoBucketResponse>,
-    /// Only with `showWays`: the key's access that needs no permission, without the ACLs of objects.
+    /// Only with `showWays`: the key's access that needs no permission, without the ACLs of
+    /// objects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ways: Option<Vec<KeyInfoWay>>,
     pub quotas: NewQuotas,

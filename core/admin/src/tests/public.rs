@@ -104,7 +104,9 @@ fn put_policy(host: &mut Host, statements: &[Value]) {
 fn allow_reads(principal: &str, keys: &str) -> Value {
     let principal = json!({ "AWS": format!("arn:aws:iam:::{principal}") });
     let resource = format!("arn:aws:s3:::bucket/{keys}");
-    json!({ "Effect": "Allow", "Principal": principal, "Action": "s3:GetObject", "Resource": resource })
+    json!({
+        "Effect": "Allow", "Principal": principal, "Action": "s3:GetObject", "Resource": resource,
+    })
 }
 
 #[test]

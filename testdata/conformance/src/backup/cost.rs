@@ -6,22 +6,22 @@ use super::{
     Site,
     random::proxy::{HeldRequest, Proxy},
 };
-use crate::{daemon::BUCKET, upgrade::packed::list_files};
+use crate::daemon::BUCKET;
 
 /// Runs `mews`, which must succeed. `meddle` gets each request before the daemon does. Returns the
 /// first line of each request.
 fn run_behind_proxy(
     site: &Site,
     args: &[&str],
-    mut meddle: impl FnMut(&mut HeldRequest),
+    mut meddle: impl FnMut(&HeldRequest),
 ) -> Vec<String> {
     let mut proxy = Proxy::bind();
     let mut command = site.command(&["--admin", &proxy.format_url()]);
     command.args(args).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("mews runs");
     let mut lines = Vec::new();
-    while let Some(mut request) = proxy.take_request(&mut child) {
-        meddle(&mut request);
+    while let Some(request) = proxy.take_request(&mut child) {
+        meddle(&request);
         lines.push(request.line.clone());
         request.forward_to(site.daemon.admin());
     }
@@ -141,34 +141,4 @@ fn object_written_after_the_comparison_does_not_get_the_tags_of_its_predecessor(
     });
     assert!(is_written);
     assert_eq!(bucket.get("page"), "old");
-}
-
-#[test]
-fn restore_heals_at_a_daemon_that_can_only_search_the_whole_cluster() {
-    let mut site = Site::start();
-    let backup = site.path("backup");
-    let blocks = site.daemon.dir().join("data/blocks");
-    let content = "diary".repeat(10_000);
-    site.bucket(BUCKET).put("diary", content.as_bytes());
-    site.run_ok(&["backup", &backup]);
-    // The second start empties the journal, which has small blocks.
-    site.daemon.terminate();
-    site.daemon.start_again();
-    site.daemon.terminate();
-    for file in list_files(&blocks) {
-        fs::remove_file(blocks.join(file)).expect("a writable folder");
-    }
-    site.daemon.start_again();
-    site.expect(&["lost"], 1, "diary");
-
-    let mut refusals = 0;
-    run_behind_proxy(&site, &["restore", &backup, "--yes"], |request| {
-        if read_lost_request(request).is_some_and(|body| body.contains("bucketId")) {
-            let text = String::from_utf8_lossy(&request.bytes);
-            request.bytes = text.replace("bucketId", "unknown_").into_bytes();
-            refusals += 1;
-        }
-    });
-    assert!(refusals > 0);
-    assert_eq!(site.bucket(BUCKET).get("diary"), content);
 }

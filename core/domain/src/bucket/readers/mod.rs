@@ -1,5 +1,6 @@
 //! Who can use a bucket apart from the permissions of access keys, and who gains access between two
-//! states of it. The summaries, the undo, the restore, the import and the website port all ask here.
+//! states of it. The summaries, the undo, the restore, the import and the website port all ask
+//! here.
 //!
 //! Each setting becomes policy statements, and only these are compared. A comparison always takes
 //! whole buckets, because access is not monotone: removing the last public `Allow` lets a website
@@ -8,9 +9,9 @@
 //! Permissions count as equal in both states. Otherwise, each new access key would be a gain.
 //!
 //! **Invariant:** each request that the authorizer of `mews-s3` allows without a permission has a
-//! [`Way`], and each request that it newly allows has a gain. In doubt, there is one. A property test
-//! in that crate checks this. Two things are not covered: a date in a condition that has passed
-//! between the states, and requests that exceed the budget of a policy's evaluation.
+//! [`Way`], and each request that it newly allows has a gain. In doubt, there is one. A property
+//! test in that crate checks this. Two things are not covered: a date in a condition that has
+//! passed between the states, and requests that exceed the budget of a policy's evaluation.
 
 mod rules;
 mod way;

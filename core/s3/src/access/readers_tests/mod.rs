@@ -255,8 +255,8 @@ fn readers_agree_with_the_authorizer() {
     if let Err(failure) = result {
         panic!("{failure}");
     }
-    // An answer that always finds a gain is sound, so the cases must be able to refute it. An answer
-    // that never finds one must fail as often.
+    // An answer that always finds a gain is sound, so the cases must be able to refute it. An
+    // answer that never finds one must fail as often.
     let without_gain = cases_without_gain.get();
     println!("{without_gain} of {cases} cases have no gain");
     assert!((cases / 3..cases * 3 / 4).contains(&without_gain), "{without_gain} of {cases}");

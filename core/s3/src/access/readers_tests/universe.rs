@@ -159,7 +159,8 @@ pub fn generate_case() -> impl Strategy<Value = Case> {
         12 => any::<u8>().prop_map(Edit::RemoveStatement),
         12 => any::<[u8; 3]>()
             .prop_map(|[position, part, choice]| Edit::ChangeStatement { position, part, choice }),
-        16 => any::<[u8; 2]>().prop_map(|[setting, choice]| Edit::ChangeSetting { setting, choice }),
+        16 => any::<[u8; 2]>()
+            .prop_map(|[setting, choice]| Edit::ChangeSetting { setting, choice }),
         8 => any::<[u8; 2]>()
             .prop_map(|[attribute, choice]| Edit::ChangeAttribute { attribute, choice }),
         1 => Just(Edit::ToggleUnreadablePolicy),
