@@ -152,9 +152,10 @@ fn describe_parameter(call: Call, name: &str) -> Value {
     let (description, kind) = match name {
         "node" => ("Node ID prefix, `self`, or `*` for all nodes.", "string"),
         "search" => ("ID prefix or name.", "string"),
-        "offset" => ("Number of items to skip.", "integer"),
+        "offset" => ("Number of items to skip, or else the ID of the first item.", "string"),
         "limit" => ("Maximum number of items.", "integer"),
         "skipDamaged" => ("Name the keys with a damaged record, instead of failing.", "boolean"),
+        "showOrigins" => ("Include the origins of imported buckets.", "boolean"),
         "showSecretKey" => ("Include the secret key.", "boolean"),
         "showWays" => ("Search all buckets for access that needs no permission.", "boolean"),
         "showUsage" => ("Ask the nodes what uses their space.", "boolean"),

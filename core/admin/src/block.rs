@@ -155,11 +155,12 @@ pub(super) async fn purge_blocks(
     request: PurgeRequest,
 ) -> Result<api::LocalPurgeBlocksResponse, AdminError> {
     let blocks = check_lost(cx, request).await?;
-    let Purge { objects, uploads, unknown, more, unneeded, .. } =
+    let Purge { objects, uploads, references, unknown, more, unneeded, .. } =
         purge::purge_blocks(cx, &blocks).await?;
     inspect::give_up(cx, &unneeded).await?;
     Ok(api::LocalPurgeBlocksResponse {
         blocks_purged: unneeded.len(),
+        block_refs_purged: references,
         objects_deleted: objects,
         uploads_deleted: uploads,
         // Each object has one version.

@@ -36,6 +36,7 @@ use serde_json::Value;
 
 use crate::{
     error::AdminError,
+    import_origin::record_origin,
     lifecycle,
     query::{AdminQuery, Pagination},
     row,
@@ -105,7 +106,7 @@ pub(super) async fn list(
     let mut items = BTreeMap::new();
     let mut ways = BucketWays::default();
     bucket::visit_all(cx, &mut |id, bucket| {
-        if page.admit_next() {
+        if page.admit_next(&id.to_string()) {
             items.insert(id, summarize_bucket(cx.view(), id, &bucket));
             ways.add_bucket(cx.view(), id, &bucket);
         }
@@ -144,7 +145,7 @@ pub(super) async fn list_info(
 ) -> Result<Vec<api::GetBucketInfoResponse>, AdminError> {
     let mut buckets = Vec::new();
     bucket::visit_all(cx, &mut |id, bucket| {
-        if page.admit_next() {
+        if page.admit_next(&id.to_string()) {
             buckets.push((id, bucket));
         }
     })
@@ -472,6 +473,9 @@ pub(super) async fn update(
         Ok(())
     })
     .await?;
+    if let Some(origin) = &update.import_origin {
+        record_origin(cx, bucket, origin).await?;
+    }
     if quotas.is_some() {
         crate::quota::note_change(cx, QuotaHolder::Bucket(bucket)).await;
     }

@@ -57,7 +57,7 @@ pub(super) async fn list(
     let now = cx.expiry_time().date();
     let mut items = Vec::new();
     key::visit_all(cx, &mut |id, key| {
-        if page.admit_next() {
+        if page.admit_next(&id) {
             items.push(summarize_key(&id, &key, now));
         }
     })
@@ -88,7 +88,7 @@ pub(super) async fn list_info(
     let mut infos = Vec::new();
     let mut with_quota = Vec::new();
     key::visit_all(cx, &mut |id, key| {
-        if !page.admit_next() {
+        if !page.admit_next(&id) {
             return;
         }
         infos.push(describe_key(&id, &key, &aliases, now));

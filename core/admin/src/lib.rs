@@ -32,6 +32,7 @@ mod error;
 mod fork;
 mod health;
 mod history;
+mod import_origin;
 mod inspect;
 mod invitation;
 mod join;

@@ -87,12 +87,14 @@ impl AdminQuery {
                 .transpose()
                 .map_err(|_| AdminError::invalid(format!("`{name}` must be a whole number")))
         };
-        let offset = number("offset")?.unwrap_or_default();
+        // Garage takes an ID. A key's ID may consist of digits, but then counts as a position.
+        let offset = number("offset").ok().flatten();
+        let first_id = if offset.is_none() { self.get("offset").unwrap_or_default() } else { "" };
         let limit = number("limit")?.unwrap_or(default);
         if limit > LIST_MAX {
             return Err(AdminError::invalid(format!("`limit` must be at most {LIST_MAX}")));
         }
-        Ok(Pagination { offset, limit })
+        Ok(Pagination { offset: offset.unwrap_or_default(), first_id: first_id.to_owned(), limit })
     }
 
     /// The value of a required parameter.
@@ -101,15 +103,21 @@ impl AdminQuery {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pagination {
     offset: usize,
+    /// The page has no entry with a lower ID.
+    first_id: String,
     limit: usize,
 }
 
 impl Pagination {
-    /// Counts the next entry of the whole list, and says whether the page has it.
-    pub fn admit_next(&mut self) -> bool {
+    /// Counts the next entry of the whole list, which is sorted by ID, and says whether the page
+    /// has it.
+    pub fn admit_next(&mut self, id: &str) -> bool {
+        if *id < *self.first_id {
+            return false;
+        }
         if self.offset > 0 {
             self.offset -= 1;
             return false;

@@ -41,6 +41,7 @@ use crate::{
     cluster,
     error::AdminError,
     history::change::set_target,
+    import_origin::read_origins,
     json_body::encode_answer,
     query::AdminQuery,
     record::{describe_bucket, describe_object},
@@ -98,7 +99,13 @@ pub(super) async fn list_buckets(
         }
         page.push(describe_bucket(*id, row, settings, keys.remove(id).unwrap_or_default())?)?;
     }
+    let mut import_origins = BTreeMap::new();
+    if query.is_set("showOrigins")? {
+        let ids: Vec<_> = buckets.iter().take(page.records.len()).map(|(id, _)| *id).collect();
+        import_origins = read_origins(cx, &ids).await?;
+    }
     Ok(api::ListBucketRecordsResponse {
+        import_origins,
         cluster_id: cluster_id.to_string(),
         time: date::to_iso8601(cx.now().wall),
         doubts: Some(list_doubts(cx, &status)),

@@ -186,6 +186,8 @@ pub struct LocalRetryBlockResyncResponse {
 pub struct LocalPurgeBlocksResponse {
     // The blocks that no object contains any more. A locked version keeps its block.
     pub blocks_purged: usize,
+    // The references of the deleted objects and uploads to the given blocks.
+    pub block_refs_purged: u64,
     pub objects_deleted: u64,
     pub uploads_deleted: u64,
     pub versions_deleted: u64,

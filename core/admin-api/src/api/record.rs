@@ -18,8 +18,26 @@ pub struct ListBucketRecordsResponse {
     /// then.
     pub doubts: Option<Vec<String>>,
     pub buckets: Vec<BucketRecord>,
+    /// Only with `showOrigins`: by the IDs of those of the buckets that an import fills. Backups do
+    /// not store them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub import_origins: BTreeMap<String, ImportOrigin>,
     /// The parameter `after` for the next page. Null on the last page.
     pub next: Option<String>,
+}
+
+/// The bucket of another store from which `mews import` fills a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ImportOrigin {
+    /// The URL of that store's S3 API.
+    pub address: String,
+    /// The name of the bucket there.
+    pub bucket: String,
+    /// Identifies that bucket among those of all stores, if its store has IDs.
+    pub id: Option<String>,
+    /// A digest for each item of access that imports have given, and that the source still gives.
+    pub given: Vec<String>,
 }
 
 /// A bucket with all its settings.

@@ -241,6 +241,9 @@ pub struct UpdateBucketRequest {
     /// For a restore. It is refused if the bucket has another creator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub creator: Option<NewCreator>,
+    /// For an import. A recorded `id` stays, and another one is refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub import_origin: Option<super::ImportOrigin>,
     /// The `revision` from GetBucketInfo. If the bucket has another one now, the call fails
     /// with 409.
     #[serde(skip_serializing_if = "Option::is_none")]

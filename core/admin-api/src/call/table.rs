@@ -280,7 +280,7 @@ calls! {
     CreateShareLink(ShareLinkRequest) -> CreateShareLinkResponse: "Object", Post, Creates("");
     /// List a page of the buckets with all their settings, as backups store them. Not in Garage.
     ListBucketRecords() -> ListBucketRecordsResponse:
-        "Backup", Get ("after"), Reads, [BACKUP_SCOPE];
+        "Backup", Get ("after", "showOrigins"), Reads, [BACKUP_SCOPE];
     /// List a page of the versions in a bucket with all their properties, as backups store them.
     /// Not in Garage.
     ListObjectRecords() -> ListObjectRecordsResponse:

@@ -32,6 +32,9 @@ mews token create monitoring --scope GetClusterHealth,Metrics
 * **Errors** have a status of 400 or above, and a body of the type `Error`, with a `code` and a `message`.
 * **Calls with the parameter `node`** go to the nodes that it selects: an ID prefix, `self`, or `*` for all. They answer
   `{"success": {ID: ANSWER}, "error": {ID: MESSAGE}}`.
+* **Differences from Garage 2.6.** `UpdateBucket` accepts only an empty `lifecycleRules`; set the rules through S3. An `offset` that consists of digits is a
+  position in the list, not an ID. Some optional fields are missing from `GetNodeInfo`, `GetNodeStatistics`, `GetClusterStatistics`, `GetClusterStatus`,
+  `GetBlockInfo` and the layout's answers.
 "#;
 
 fn as_text(value: &Value) -> &str {

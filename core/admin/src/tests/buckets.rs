@@ -297,3 +297,22 @@ fn lifecycle_rules_are_shown_as_in_aws_cli() {
     ]);
     assert_eq!(info["lifecycleRules"], expected);
 }
+
+#[test]
+fn origin_of_an_import_keeps_its_first_id_and_is_in_no_backup() {
+    let mut host = Host::new();
+    let created = host.admin("CreateBucket", &json!({ "globalAlias": "copy" })).ok();
+    let id = created["id"].as_str().expect("an ID");
+    let mut record = |address: &str, origin_id: Option<&str>| {
+        let origin = json!({ "address": address, "bucket": "a", "id": origin_id, "given": [] });
+        host.admin(&format!("UpdateBucket?id={id}"), &json!({ "importOrigin": origin }))
+    };
+    record("first", Some("one")).ok();
+    record("moved", None).ok();
+    assert_eq!(record("other", Some("two")).error(), "409 InvalidBucketState");
+    let records = host.admin("ListBucketRecords?showOrigins=true", &Value::Null).ok();
+    let origin = &records["importOrigins"][id];
+    assert_eq!([&origin["address"], &origin["id"]], ["moved", "one"]);
+    let for_backups = host.admin("ListBucketRecords", &Value::Null).ok();
+    assert!(!for_backups.to_string().contains("moved"), "{for_backups}");
+}

@@ -111,7 +111,8 @@ fn purge_is_refused_while_a_node_may_have_the_block_and_names_its_objects() {
     cluster.hosts[2].damage_block(block);
     let preview = call(&mut cluster, Call::PreviewPurgeBlocks);
     assert_eq!(preview, Ok(json!({ "names": ["\"bucket/k\""], "more": false })));
-    assert_eq!(call(&mut cluster, Call::PurgeBlocks).expect("it is lost")["objectsDeleted"], 1);
+    let purged = call(&mut cluster, Call::PurgeBlocks).expect("it is lost");
+    assert_eq!([&purged["objectsDeleted"], &purged["blockRefsPurged"]], [1, 1]);
 }
 
 #[test]

@@ -25,6 +25,8 @@ fn key_listing_is_sorted_and_paginated() {
     assert_eq!(list[5], line);
     let part = host.admin("ListKeys?offset=1&limit=2", &Value::Null).ok();
     assert_eq!(collect_ids(&part, "id"), all[1..3]);
+    let from_id = host.admin(&format!("ListKeys?offset={}&limit=2", all[1]), &Value::Null).ok();
+    assert_eq!(from_id, part);
     let infos = host.admin("ListKeysInfo?offset=5", &Value::Null).ok();
     assert_eq!(collect_ids(&infos, "accessKeyId"), [KEY_ID]);
     assert_eq!(infos[0]["buckets"][0]["globalAliases"], json!(["bucket"]));
@@ -50,6 +52,7 @@ fn bucket_listing_includes_global_and_local_aliases() {
         "globalAliases": ["photos"],
         "localAliases": [{ "accessKeyId": KEY_ID, "alias": "mine" }],
         "publicAccess": photos["publicAccess"],
+        "ways": photos["ways"],
     });
     assert!(list.as_array().is_some_and(|list| list.contains(&line)), "{list}");
     let infos = host.admin("ListBucketsInfo", &Value::Null).ok();

@@ -47,6 +47,8 @@ pub struct Purge {
     pub objects: u64,
     /// Aborted uploads.
     pub uploads: u64,
+    /// The references of these objects and uploads to the purged blocks.
+    pub references: u64,
     /// Stored references that lack the position of their data.
     pub unknown: u64,
     /// Whether references are left for another purge.
@@ -167,6 +169,7 @@ async fn run_purge(cx: &Cx, blocks: &[Hash], mut mode: Mode) -> Result<Purge, Pe
         left.extend(shard.left);
     }
     for (block, References { owned, unknown, more }) in blocks.iter().zip(references) {
+        purge.references += owned.iter().filter(|(_, data)| !left.contains(data)).count() as u64;
         purge.unknown += unknown;
         purge.more |= more;
         if !more && unknown == 0 && owned.iter().all(|(_, data)| !left.contains(data)) {
