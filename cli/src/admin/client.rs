@@ -1,7 +1,8 @@
 //! An Admin API client: one request per connection.
 
-use std::{fmt::Display, path::Path, sync::OnceLock, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, path::Path, sync::OnceLock, time::Duration};
 
+use super::value::to_text;
 use mews_admin_api::{
     api::{ErrorCode, ErrorResponse, GetBucketInfoResponse, NodeEndpoint, Refusal},
     call::{self, Call, NoBody, TypedCall},
@@ -46,6 +47,7 @@ pub struct Client {
     timeout: Duration,
     /// Whether this is the cluster that `mews import` reads from.
     is_import_source: bool,
+    pages_by_id: bool,
     /// Whether changes of buckets are answered with the ID alone.
     is_minimal: bool,
     /// Fetched for the first text with an ID.
@@ -54,6 +56,11 @@ pub struct Client {
 
 /// The items in a page of `ListKeys` and `ListBuckets`.
 pub const LIST_PAGE_SIZE: usize = 10_000;
+
+/// The ID of a key or a bucket in a list.
+fn identify_item(item: &Value) -> String {
+    item.get("id").or_else(|| item.get("accessKeyId")).unwrap_or(item).to_string()
+}
 
 /// The default port of the S3 API, in Mews and in Garage.
 const S3_PORT: u16 = 3900;
@@ -72,6 +79,7 @@ impl Client {
             token,
             timeout: RESPONSE_TIMEOUT,
             is_import_source: false,
+            pages_by_id: false,
             is_minimal: false,
             node_names: OnceLock::new(),
         })
@@ -234,16 +242,34 @@ impl Client {
     }
 
     fn collect_pages(&self, call: Call, query: &Query, page: usize) -> Result<Value, Failure> {
-        // Garage, the source of an import, has no pages. The first request therefore has no offset.
         let mut all = as_list(&self.send(call, query, None)?).to_vec();
         let mut is_full = all.len() == page;
+        // Garage begins a page with the last item of the one before.
+        let mut seen: BTreeSet<_> = all.iter().map(identify_item).collect();
         while is_full {
-            let offset = all.len().to_string();
+            let offset = match all.last() {
+                Some(last) if self.pages_by_id => to_text(&last["id"]),
+                Some(_) | None => all.len().to_string(),
+            };
             let more = self.send(call, &[query, &[("offset", &offset)]].concat(), None)?;
+            let count = all.len();
+            all.extend(as_list(&more).iter().filter(|it| seen.insert(identify_item(it))).cloned());
             is_full = as_list(&more).len() == page;
-            all.extend_from_slice(as_list(&more));
+            if is_full && all.len() == count {
+                let name = call.name();
+                return Err(self.request_error(format!(
+                    "{name} repeats its first {count} items. Garage has further pages from release \
+                     2.5 on"
+                )));
+            }
         }
         Ok(Value::Array(all))
+    }
+
+    /// A client for Garage, which wants the ID of an item as the `offset` of a page.
+    #[must_use]
+    pub fn with_pages_by_id(self) -> Self {
+        Self { pages_by_id: true, ..self }
     }
 
     /// The answer in a result of [`Self::get_response`], or else the error.
@@ -513,6 +539,23 @@ mod tests {
                 assert!(request.contains(&format!("offset={} ", number * 5)), "{request}");
             }
         }
+    }
+
+    #[test]
+    fn pages_of_garage_begin_with_an_id_and_a_repeated_page_is_an_error() {
+        let list = |pages: &[&str]| {
+            let answer = |ids: &&str| {
+                let items: Vec<_> = ids.chars().map(|id| json!({ "id": id })).collect();
+                vec![response_with_body(&json!(items).to_string())]
+            };
+            let (addr, server) = start_server(pages.iter().map(answer).collect());
+            let client = client_at(&format!("http://{addr}")).with_pages_by_id();
+            (client.send_for_pages(Call::ListKeys, 2), server.join().unwrap())
+        };
+        let (all, requests) = list(&["ab", "bc", "c"]);
+        assert_eq!(all.unwrap(), json!([{ "id": "a" }, { "id": "b" }, { "id": "c" }]));
+        assert!(requests[1].contains("offset=b "), "{requests:?}");
+        assert!(list(&["ab", "ab"]).0.unwrap_err().to_string().contains("repeats its first 2"));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use crate::{
     failure::Failure,
     transfer::model::{
         exclusion::Exclusions,
-        options::{AccessConsent, TransferOptions},
+        options::{AccessConsent, Flags, TransferOptions},
     },
 };
 
@@ -26,7 +26,7 @@ use crate::{
         "Failure, or differences remain. With --diff or --verify: also if there is something to \
          import."
     ),
-    error_code(2, "Usage error, or a missing confirmation.")
+    error_code(2, "Usage error, a missing confirmation, or copies that need --after-cutover.")
 )]
 pub struct ImportArgs {
     #[argh(subcommand)]
@@ -57,7 +57,7 @@ pub fn check_usage(options: &TransferOptions) -> Result<(), Failure> {
     if !(1..=1024).contains(&options.connections) {
         return Err(Failure::usage("--connections must be from 1 to 1024"));
     }
-    if options.verify && (options.diff || options.overwrite || options.delete) {
+    if options.verify && (options.diff || options.flags.overwrite || options.flags.delete) {
         return Err(Failure::usage("--verify cannot be used with --diff, --overwrite or --delete"));
     }
     Ok(())
@@ -96,12 +96,16 @@ macro_rules! source {
             /// settings, and revoke access that the source does not grant
             #[argh(switch)]
             pub overwrite: bool,
-            /// delete the imported objects that the source no longer has; refuses a bucket that
-            /// clients have written to
+            /// delete the imported objects that the source no longer has; deletes nothing once
+            /// clients write to the cluster
             #[argh(switch)]
             pub delete: bool,
-            /// also add permissions, aliases and public access to buckets that clients have written
-            /// to in the cluster, where they may have been withdrawn on purpose
+            /// copy buckets and objects although clients write to the cluster, and may have deleted
+            /// them on purpose
+            #[argh(switch)]
+            pub after_cutover: bool,
+            /// also give access that may have been withdrawn in the cluster on purpose: any after
+            /// the cutover, and that of earlier imports
             #[argh(switch)]
             pub allow_access: bool,
             /// do not verify objects against the source's ETags; for stores whose ETags are not MD5
@@ -123,13 +127,15 @@ macro_rules! source {
                     endpoint: self.endpoint.clone(),
                     connections: self.connections,
                     diff: self.diff,
-                    overwrite: self.overwrite,
-                    delete: self.delete,
-                    consent: match self.allow_access {
-                        true => AccessConsent::Given,
-                        false => AccessConsent::Missing,
+                    flags: Flags {
+                        overwrite: self.overwrite,
+                        delete: self.delete,
+                        after_cutover: self.after_cutover,
+                        consent: match self.allow_access {
+                            true => AccessConsent::Given,
+                            false => AccessConsent::Missing,
+                        },
                     },
-                    objects_only: false,
                     only_missing: false,
                     ignore_etags: self.ignore_etags,
                     yes: self.yes,

@@ -5,14 +5,15 @@
 //! the bucket's policy, so that the key can do no more than before. The permission to create
 //! buckets cannot be limited in that way, and is withheld.
 
-use std::rc::Rc;
+use std::{collections::BTreeSet, rc::Rc};
 
 use mews_admin_api::call::Call;
 use serde_json::{Value, json};
 
 use super::{
     args::Garage,
-    store::{Credentials, skip_bucket},
+    garage_website::translate_website,
+    store::{Credentials, find_address, skip_bucket},
 };
 use crate::{
     admin::{
@@ -24,7 +25,7 @@ use crate::{
     transfer::{
         model::{
             grant::{Grant, Permissions},
-            inventory::{Inventory, InventoryBucket, KeyStatement},
+            inventory::{Inventory, KeyStatement, SourceBucket},
             options::TransferOptions,
             setting::{CORS, LIFECYCLE, SettingKind, WEBSITE, list_imported_kinds},
             source::ObjectSource,
@@ -75,15 +76,17 @@ pub fn read_source(args: Garage, options: &TransferOptions) -> Result<Inventory,
         Failure::Failed(format!("{reason}. Set --s3 to the S3 endpoint of Garage"))
     })?;
     let mut names = Vec::new();
+    let mut all_buckets = Vec::new();
     let (answers, failures) = fetch_readable(&client, |bucket| {
         names.extend(bucket.aliases.clone());
+        all_buckets.push(bucket.clone());
         // A bucket without a global alias is always fetched, because only its details tell which of
         // its local aliases names it.
         bucket.aliases.is_empty() || options.selects_bucket(bucket)
     })?;
     let mut inventory = answers.to_inventory(&store);
     withhold_bucket_creation(&mut inventory, &answers);
-    names.extend(inventory.buckets.iter().flat_map(InventoryBucket::list_names));
+    names.extend(inventory.buckets.iter().flat_map(SourceBucket::list_names));
     let without_secret = answers.keys.iter().filter(|key| key["secretAccessKey"].is_null());
     let mut unreadable_keys: Vec<_> =
         without_secret.map(|key| to_text(&key["accessKeyId"])).collect();
@@ -113,6 +116,10 @@ pub fn read_source(args: Garage, options: &TransferOptions) -> Result<Inventory,
             inventory.buckets.push(bucket);
         }
     }
+    let read_ids: BTreeSet<_> = inventory.buckets.iter().map(|bucket| &bucket.id).collect();
+    all_buckets.retain(|listed| !read_ids.contains(&listed.id));
+    inventory.other_buckets = all_buckets;
+    inventory.address = find_address(&store);
     let mut grants = inventory.buckets.iter().flat_map(|bucket| &bucket.grants);
     if answers.buckets.iter().any(is_garage) && grants.any(|it| it.permissions != Permissions::ALL)
     {
@@ -143,7 +150,7 @@ pub fn withhold_bucket_creation(inventory: &mut Inventory, answers: &AdminRespon
 
 /// Reads the settings of a bucket, and limits its access where Mews would allow more than the
 /// source. `info` is the answer to `GetBucketInfo`.
-fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), String> {
+fn read_settings(bucket: &mut SourceBucket, info: &Value) -> Result<(), String> {
     let is_garage = is_garage(info);
     let kinds = if is_garage { GARAGE_KINDS.to_vec() } else { list_imported_kinds() };
     // The settings are read through the S3 API, which shows them only to an owner of the bucket.
@@ -160,6 +167,14 @@ fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), Strin
     if is_garage {
         bucket.ignore_public_acls();
         limit_partial_grants(bucket);
+        translate_website(bucket);
+        // Garage 3 has this field even if it is empty, and its tags go unseen as well.
+        if info.get("anonymousAccess").is_some() {
+            bucket.notes.report_omission(
+                "the anonymous access and the tags of Garage 3 are not imported. Check them, and \
+                 see `mews bucket public`",
+            );
+        }
     } else if !bucket.knows_restrictions() {
         bucket.notes.report_omission("nobody gets access, because its policy is unknown");
         bucket.close_public_access();
@@ -170,14 +185,19 @@ fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), Strin
 
 /// Handles a bucket whose settings no key may read. Only its website is known, from the Admin API's
 /// answer `info`. There is no note if that answer proves that the bucket has no other settings.
-fn note_unread_settings(bucket: &mut InventoryBucket, info: &Value, kinds: &[SettingKind]) {
+fn note_unread_settings(bucket: &mut SourceBucket, info: &Value, kinds: &[SettingKind]) {
     bucket.unknown_settings.extend(kinds.iter().filter(|kind| **kind != WEBSITE));
+    // Garage 3 describes a website in another form.
+    let has_unread_website = info["websiteAccess"].is_object();
+    if has_unread_website {
+        bucket.skip_setting(WEBSITE);
+    }
     // Older releases of Garage do not send these fields. So only a field that is present and empty
     // proves that the bucket has no such rules.
     let is_unset = |field| info.get(field).is_some_and(|rules| as_list(rules).is_empty());
     let has_no_rules = is_garage(info) && is_unset("corsRules") && is_unset("lifecycleRules");
     let has_redirects = !as_list(&info["websiteConfig"]["routingRules"]).is_empty();
-    if !has_no_rules || has_redirects {
+    if !has_no_rules || has_redirects || has_unread_website {
         bucket.notes.report_omission(
             "cannot read its settings, such as lifecycle rules. Allow a key to read and own it, and \
              repeat the command",
@@ -190,7 +210,7 @@ fn note_unread_settings(bucket: &mut InventoryBucket, info: &Value, kinds: &[Set
 /// set the policy, and so could give itself the permissions that it lacks. So an owner that may not
 /// both read and write loses the ownership, and gets an `Allow` for the actions of a Garage owner
 /// instead.
-fn limit_partial_grants(bucket: &mut InventoryBucket) {
+fn limit_partial_grants(bucket: &mut SourceBucket) {
     let Some(name) = bucket.list_policy_names().into_iter().next() else { return };
     let resources = [format!("{ARN_PREFIX}{name}"), format!("{ARN_PREFIX}{name}/*")];
     for Grant { key, permissions: Permissions { read, write, owner }, .. } in &mut bucket.grants {
@@ -227,12 +247,12 @@ mod tests {
 
     /// Imports a bucket whose only key may write and own it, but not read. `info` is its
     /// `GetBucketInfo`.
-    fn read_bucket(info: &Value) -> InventoryBucket {
+    fn read_bucket(info: &Value) -> SourceBucket {
         let permissions = Permissions { read: false, ..Permissions::ALL };
         let writer = Grant { permissions, ..Grant::full("writer") };
         let aliases = vec!["app".to_owned()];
         let grants = vec![writer];
-        let mut bucket = InventoryBucket { aliases, grants, ..InventoryBucket::default() };
+        let mut bucket = SourceBucket { aliases, grants, ..SourceBucket::default() };
         read_settings(&mut bucket, info).expect("no request is needed");
         finish_policy(&mut bucket, &["writer"]);
         bucket
@@ -246,6 +266,14 @@ mod tests {
         let block = bucket.find_setting(ACCESS_BLOCK);
         assert!(block.is_some_and(|it| it.contains("<IgnorePublicAcls>true")), "{block:?}");
         assert_eq!(bucket.notes.omissions, [""; 0]);
+    }
+
+    #[test]
+    fn bucket_of_garage_3_is_reported_and_its_unread_website_is_unknown() {
+        let info = json!({ "anonymousAccess": null, "websiteAccess": { "enabled": true } });
+        let bucket = read_bucket(&info);
+        assert!(bucket.notes.omissions.iter().any(|note| note.contains("anonymous access")));
+        assert!(bucket.unknown_settings.contains(&WEBSITE));
     }
 
     #[test]

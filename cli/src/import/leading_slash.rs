@@ -7,13 +7,13 @@
 use serde_json::{Value, json};
 
 use crate::transfer::model::{
-    inventory::InventoryBucket,
+    inventory::SourceBucket,
     setting::POLICY,
     statement::{ARN_PREFIX, list_texts, parse_statements},
 };
 
 /// Extends the statements and the policy of a bucket from MinIO, and notes that.
-pub fn deny_leading_slashes(bucket: &mut InventoryBucket) {
+pub fn deny_leading_slashes(bucket: &mut SourceBucket) {
     let name = bucket.name();
     let mut is_extended = false;
     for each in &mut bucket.statements {
@@ -74,7 +74,7 @@ mod tests {
             ("Allow", "Resource", "/public/*", false),
         ] {
             let statement = json!({ "Effect": effect, element: format!("{ARN_PREFIX}app{keys}") });
-            let mut bucket = InventoryBucket { aliases: vec!["app".into()], ..Default::default() };
+            let mut bucket = SourceBucket { aliases: vec!["app".into()], ..Default::default() };
             bucket.replace_setting(POLICY, Some(json!({ "Statement": statement }).to_string()));
             bucket.statements.push(KeyStatement { key: Some("alice".into()), statement });
             deny_leading_slashes(&mut bucket);

@@ -12,7 +12,7 @@ use crate::{
     client::{S3Bucket, S3Connection, S3Request},
     transfer::{
         model::{
-            inventory::InventoryBucket,
+            inventory::SourceBucket,
             notes::Notes,
             setting::{CORS, ENCRYPTION},
             xml::escape_xml,
@@ -31,7 +31,7 @@ const ALL_ORIGINS: &str = "https://*,http://*,*";
 ///
 /// Each such setting is listed in the bucket's `default_settings`, with notes for the user about
 /// how the setting differs from the server's behaviour.
-pub fn apply_defaults(bucket: &mut InventoryBucket, s3_bucket: &S3Bucket, info: &Value) {
+pub fn apply_defaults(bucket: &mut SourceBucket, s3_bucket: &S3Bucket, info: &Value) {
     let variables = &info["servers"][0]["minio_env_vars"];
     let [lacks_cors, lacks_encryption] = [CORS, ENCRYPTION].map(|kind| {
         bucket.find_setting(kind).is_none() && !bucket.unknown_settings.contains(&kind)
@@ -59,7 +59,7 @@ pub fn apply_defaults(bucket: &mut InventoryBucket, s3_bucket: &S3Bucket, info: 
 /// Gives a bucket a CORS rule for the origins that MinIO allows. `variables` is the server's
 /// environment.
 fn add_cors_rule(
-    bucket: &mut InventoryBucket,
+    bucket: &mut SourceBucket,
     s3_bucket: &S3Bucket,
     variables: &Value,
 ) -> Result<(), String> {

@@ -5,6 +5,7 @@
 
 mod args;
 mod garage;
+mod garage_website;
 mod leading_slash;
 mod minio;
 mod minio_defaults;
@@ -32,16 +33,22 @@ use crate::{
 
 /// `mews import`.
 ///
-/// If the plan withholds access, and a user at a terminal consents to it, the import is planned
-/// anew with `--allow-access`.
+/// If the plan withholds copies or access, and a user at a terminal wants them, the import is
+/// planned anew with `--after-cutover` or `--allow-access`.
 pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
     let mut options = args.source.to_options();
     args::check_usage(&options)?;
     let mut session = plan_import(&client, args.source.clone(), options.clone())?;
     let mut findings = transfer::compare_stores(&mut session);
+    if findings.as_ref().is_ok_and(|findings| transfer::ask_for_late_copies(&session, findings)) {
+        session.close()?;
+        options.flags.after_cutover = true;
+        session = plan_import(&client, args.source.clone(), options.clone())?;
+        findings = transfer::compare_stores(&mut session);
+    }
     if findings.as_ref().is_ok_and(|findings| transfer::ask_for_consent(&session, findings)) {
         session.close()?;
-        options.consent = AccessConsent::Given;
+        options.flags.consent = AccessConsent::Given;
         session = plan_import(&client, args.source, options)?;
         findings = transfer::compare_stores(&mut session);
     }
@@ -73,5 +80,5 @@ fn plan_import(
         Source::S3(args) => s3::read_source(args, &options)?,
     };
     let target = fetch_inventory(client, Purpose::Import)?;
-    Session::new(client, cluster, source, target, options)
+    Session::for_import(client, cluster, source, target, options)
 }

@@ -7,14 +7,15 @@ use super::{
     args::S3,
     leading_slash::deny_leading_slashes,
     minio_defaults::apply_defaults,
-    store::{Credentials, add_own_key, list_buckets, send_get, skip_bucket},
+    store::{Credentials, add_own_key, find_address, list_buckets, send_get, skip_bucket},
 };
 use crate::{
     client::{S3Bucket, read_env},
     failure::Failure,
     transfer::{
         model::{
-            inventory::{Inventory, InventoryBucket},
+            census::HiddenKeys,
+            inventory::{Inventory, SourceBucket},
             options::TransferOptions,
             setting::list_imported_kinds,
             source::ObjectSource,
@@ -31,12 +32,20 @@ pub fn read_source(args: S3, options: &TransferOptions) -> Result<Inventory, Fai
     let mut names = if args.bucket.is_empty() { list_buckets(&store)? } else { args.bucket };
     names.sort();
     names.dedup();
-    let mut inventory = Inventory::default();
-    for name in names.into_iter().filter(|name| options.selects_name(name)) {
+    let mut inventory = Inventory { address: find_address(&store), ..Inventory::default() };
+    for name in names {
+        let unread = SourceBucket { aliases: vec![name.clone()], ..SourceBucket::default() };
+        if !options.selects_name(&name) {
+            inventory.other_buckets.push(unread);
+            continue;
+        }
         match read_bucket(&key, store.bucket(&name)) {
             Ok(Some(bucket)) => inventory.buckets.push(bucket),
             Ok(None) => return Err(Failure::Failed(format!("the source has no bucket {name}"))),
-            Err(reason) => skip_bucket(&mut inventory, &store, &name, &reason)?,
+            Err(reason) => {
+                skip_bucket(&mut inventory, &store, &name, &reason)?;
+                inventory.other_buckets.push(unread);
+            }
         }
     }
     if args.import_key {
@@ -49,7 +58,7 @@ pub fn read_source(args: S3, options: &TransferOptions) -> Result<Inventory, Fai
 
 /// Reads the settings of one bucket, from the bucket's own region. `None` if the bucket does not
 /// exist.
-fn read_bucket(key: &Credentials, s3_bucket: S3Bucket) -> Result<Option<InventoryBucket>, String> {
+fn read_bucket(key: &Credentials, s3_bucket: S3Bucket) -> Result<Option<SourceBucket>, String> {
     let name = s3_bucket.name.clone();
     let probe = "list-type=2&max-keys=1";
     let store = key.follow_region(s3_bucket, probe).map_err(|failure| failure.to_string())?;
@@ -60,11 +69,12 @@ fn read_bucket(key: &Credentials, s3_bucket: S3Bucket) -> Result<Option<Inventor
     } else if !listed.is_success() {
         return Err(format!("cannot list it: {}", listed.error_text()));
     }
-    let mut bucket = InventoryBucket { aliases: vec![name], ..InventoryBucket::default() };
+    let mut bucket = SourceBucket { aliases: vec![name], ..SourceBucket::default() };
     read_from_source(&mut bucket, &s3_bucket, &list_imported_kinds())?;
     if listed.header("server") == Some("MinIO") {
         apply_defaults(&mut bucket, &s3_bucket, &serde_json::Value::Null);
         deny_leading_slashes(&mut bucket);
+        bucket.hidden_keys = HiddenKeys::Uncounted("the S3 API has no count of them".to_owned());
     }
     // A setting that could not be read may be what keeps the public out.
     if !bucket.knows_restrictions() {

@@ -75,6 +75,11 @@ impl Credentials {
     }
 }
 
+/// The address of a store, as the origin of a bucket records it.
+pub fn find_address(store: &S3Store) -> String {
+    store.url.trim_end_matches('/').to_ascii_lowercase()
+}
+
 /// The region that a store demands in an error response, in a header or in the body.
 fn find_demanded_region(response: &HttpResponse) -> Option<String> {
     if response.is_success() {

@@ -8,10 +8,20 @@ use crate::{
     client::S3Store,
     transfer::{
         model::{
-            inventory::{Inventory, InventoryBucket},
+            census::Census,
+            cluster::ClusterInventory,
+            inventory::{Inventory, SourceBucket},
             notes::Notes,
+            options::Flags,
+            placement::Destination,
         },
-        plan::{Destination, TransferPlan, changes::plan_changes},
+        plan::{
+            TransferPlan,
+            cutover::place_buckets,
+            pairing::{Candidate, find_candidates},
+            plan_transfer,
+            translation::translate_source,
+        },
         read::admin::AdminResponses,
     },
 };
@@ -26,6 +36,20 @@ fn read_garage_answers() -> AdminResponses {
 fn garage_inventory() -> Inventory {
     let store = S3Store::resolve("http://127.0.0.1:3900", "garage").expect("an address");
     read_garage_answers().to_inventory(&store)
+}
+
+/// Translates the source, and plans its import into a cluster with the keys and buckets of
+/// `target`, and without objects.
+fn plan_changes(source: &mut Inventory, target: &Inventory, overwrite: bool) -> TransferPlan {
+    let buckets = target.buckets.iter().cloned().map(Into::into).collect();
+    let cluster = ClusterInventory { keys: target.keys.clone(), buckets, deleted_keys: Vec::new() };
+    let flags = Flags { overwrite, ..Flags::default() };
+    let candidates = find_candidates(source, &cluster);
+    let positions = candidates.iter().filter_map(Candidate::position);
+    let censuses = positions.map(|position| (position, Census::default())).collect();
+    let placements = place_buckets(source, &cluster, (&candidates, &censuses), flags);
+    *source = translate_source(std::mem::take(source), &cluster, (&candidates, &placements), flags);
+    plan_transfer(source, &cluster, placements, flags)
 }
 
 fn planned_lines(plan: &TransferPlan) -> Vec<String> {
@@ -67,7 +91,7 @@ fn empty_cluster_gets_all_garage_keys_and_buckets() {
     let readable = source.buckets.iter().map(|bucket| bucket.object_source.is_some());
     assert!(readable.eq([true, true, true, true, false]), "nobody may read the last one");
     let websites = source.buckets.iter().filter(|bucket| !bucket.settings.is_empty());
-    assert!(websites.map(InventoryBucket::name).eq(["data3"]));
+    assert!(websites.map(SourceBucket::name).eq(["data3"]));
 }
 
 #[test]
@@ -99,7 +123,9 @@ fn import_keeps_conflicting_keys_aliases_and_quotas() {
     target.keys[0].secret = "another".to_owned();
     target.buckets[0].grants.clear();
     target.buckets[1].aliases = vec!["data2".to_owned()];
-    target.buckets[2].aliases.push("data2-alias".to_owned());
+    target
+        .buckets
+        .push(SourceBucket { aliases: vec!["data2-alias".to_owned()], ..Default::default() });
     target.buckets[3].max_size = Some(5);
     let plan = plan_changes(&mut garage_inventory(), &target, false);
     // The cluster's GK-app has another secret, so only GK-reader gets its permission back.
@@ -140,7 +166,10 @@ fn invalid_key_or_bucket_name_costs_only_itself() {
     let plan = plan_changes(&mut source, &Inventory::default(), false);
     let lines = planned_lines(&plan).join("\n");
     assert!(!lines.contains("GK-reader") && !lines.contains("Data_3"), "{lines}");
-    assert!(lines.contains("+ bucket data4") && plan.destinations[2] == Destination::Nowhere);
+    assert!(
+        lines.contains("+ bucket data4")
+            && plan.buckets[2].placement.destination == Destination::Nowhere
+    );
     assert_eq!(plan.notes.omissions.len(), 3, "{:?}", plan.notes);
 }
 
@@ -156,10 +185,8 @@ fn minio_inventory() -> Inventory {
     let read = |(name, text): (&str, &str)| {
         (name.to_owned(), serde_json::from_str(text).expect("a recorded answer"))
     };
-    let bucket = |name: &str| InventoryBucket {
-        aliases: vec![name.to_owned()],
-        ..InventoryBucket::default()
-    };
+    let bucket =
+        |name: &str| SourceBucket { aliases: vec![name.to_owned()], ..SourceBucket::default() };
     let names = ["logs", "photos"].map(str::to_owned);
     let buckets = names.iter().map(|name| bucket(name)).collect();
     let mut inventory = Inventory { buckets, ..Inventory::default() };

@@ -11,7 +11,7 @@ use crate::{
     failure::Failure,
     transfer::model::{
         exclusion::{Exclusions, expand_folder},
-        options::TransferOptions,
+        options::{Flags, TransferOptions},
         scope::RestoreScope,
     },
 };
@@ -181,8 +181,7 @@ impl RestoreArgs {
             exclude: Exclusions::new(&self.exclude).into(),
             connections: self.connections,
             diff: self.diff,
-            overwrite: self.overwrite,
-            objects_only: self.objects_only,
+            flags: Flags { overwrite: self.overwrite, ..Flags::default() },
             yes: self.yes,
             ..TransferOptions::default()
         }

@@ -29,16 +29,18 @@ use crate::{
     failure::Failure,
     transfer::{
         model::{
+            cluster::{ClusterBucket, ClusterInventory},
             exclusion::Exclusions,
             grant::{Grant, Permissions},
-            inventory::{Inventory, InventoryBucket, InventoryKey},
+            inventory::{Inventory, InventoryKey, SourceBucket},
             notes::Notes,
             options::AccessConsent,
+            placement::ReaderLimit,
             setting::{LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK, Setting, SettingKind},
             source::{FileBucket, FileOrigin, ObjectSource},
             version::ObjectFeatures,
         },
-        plan::changes::find_target_bucket,
+        plan::pairing::find_restored_bucket,
         read::folder::list_keys,
     },
 };
@@ -49,7 +51,7 @@ pub fn read_backup(
     client: &Client,
     args: &RestoreArgs,
     exclude: &Exclusions,
-    target: &Inventory,
+    target: &ClusterInventory,
 ) -> Result<FolderContents, Failure> {
     let folder = Rc::new(Folder::open_for_reading(&args.dir).map_err(Failure::failed)?);
     let mut inventory = Inventory { is_complete: true, ..Inventory::default() };
@@ -70,7 +72,7 @@ pub fn read_backup(
         is_other_store: folder
             .find_cluster_id(&run.record)
             .is_some_and(|id| id != store.cluster_id),
-        has_target_objects: target.buckets.iter().any(InventoryBucket::may_have_objects),
+        has_target_objects: target.buckets.iter().any(ClusterBucket::may_have_objects),
     };
     let consent = find_consent(args, Some(origin));
     if args.keys {
@@ -79,8 +81,11 @@ pub fn read_backup(
     let reader =
         RunReader { folder: &folder, run: &run, args, exclude, target, store: &store, consent };
     let mut restored = Vec::new();
+    let mut limits = Vec::new();
     for state in states {
-        if reader.add_bucket(state, &mut inventory)? {
+        if let Some((bucket, limit)) = reader.read_bucket(state, &mut inventory)? {
+            inventory.buckets.push(bucket);
+            limits.push(Some(limit));
             restored.push(state);
         }
     }
@@ -95,6 +100,7 @@ pub fn read_backup(
     Ok(FolderContents {
         kind: if run.is_rebuilt { FolderKind::DamagedBackup } else { FolderKind::Backup },
         inventory,
+        limits,
         consent,
     })
 }
@@ -119,21 +125,27 @@ struct RunReader<'a> {
     args: &'a RestoreArgs,
     exclude: &'a Exclusions,
     /// The inventory of the cluster.
-    target: &'a Inventory,
+    target: &'a ClusterInventory,
     /// The cluster's ID and its buckets, with their creators.
     store: &'a ListBucketRecordsResponse,
     consent: AccessConsent,
 }
 
 impl RunReader<'_> {
-    /// Adds one bucket to the inventory, unless it is excluded, or would go into the wrong bucket.
-    /// Returns whether it was added.
-    fn add_bucket(&self, state: &BucketState, inventory: &mut Inventory) -> Result<bool, Failure> {
+    /// Returns one bucket, and how public its objects may become. `None` if it is excluded, or
+    /// would go into the wrong bucket. The inventory gets the notes, and the keys that the bucket
+    /// needs.
+    fn read_bucket(
+        &self,
+        state: &BucketState,
+        inventory: &mut Inventory,
+    ) -> Result<Option<(SourceBucket, ReaderLimit)>, Failure> {
         let args = self.args;
         let files = Rc::new(self.locate_files(state));
         let mut bucket = convert_state(state);
         bucket.object_source = Some(ObjectSource::Files(files.clone()));
-        bucket.former_readers = Some(bucket.find_access().find_readers());
+        let mut limit =
+            ReaderLimit { readers: bucket.find_access().find_readers(), is_final: false };
         // Without the bucket's settings, it is unknown whether the ACLs of its objects had any
         // effect.
         bucket.features.has_acls = !self.run.is_rebuilt;
@@ -156,18 +168,25 @@ impl RunReader<'_> {
             || !self.admit_target(state, &bucket, &mut inventory.notes)
             || !self.admit_objects(state, &mut inventory.notes)?
         {
-            return Ok(false);
+            return Ok(None);
         }
         if !args.lost {
-            if state.objects.is_none() && !self.run.is_rebuilt {
-                self.guard_unlisted_objects(state, &mut bucket)?;
+            if state.objects.is_none()
+                && !self.run.is_rebuilt
+                && let Some(exposure) = self.find_exposure(state, &limit)?
+            {
+                // Even a restore that gives no access must keep these objects out of a bucket that
+                // is public now.
+                limit = ReaderLimit { is_final: true, ..ReaderLimit::default() };
+                if args.wants_access() {
+                    bucket = exposure::close_bucket(bucket, exposure);
+                }
             }
             inventory
                 .notes
                 .append(format_args!("bucket {}", bucket.name()), &self.note_state(state, &files));
         }
-        inventory.buckets.push(bucket);
-        Ok(true)
+        Ok(Some((bucket, limit)))
     }
 
     /// Returns whether the objects in the folder of a bucket may go into that bucket. If not, the
@@ -200,13 +219,12 @@ impl RunReader<'_> {
         Ok(true)
     }
 
-    /// Keeps the objects of a bucket that the run has not fully listed as private as they were at
-    /// its last full listing.
-    fn guard_unlisted_objects(
+    /// Whether a bucket that the run has not fully listed was less public at its last full listing.
+    fn find_exposure(
         &self,
         state: &BucketState,
-        bucket: &mut InventoryBucket,
-    ) -> Result<(), Failure> {
+        limit: &ReaderLimit,
+    ) -> Result<Option<exposure::Exposure>, Failure> {
         let earlier = read_earlier_runs(self.folder, self.run.record.number)?.map(|run| {
             let run = run?;
             let same = run.buckets.iter().find(|other| other.folder == state.folder)?;
@@ -217,8 +235,7 @@ impl RunReader<'_> {
                 is_listed: same.objects.is_some(),
             })
         });
-        exposure::withhold_new_readers(bucket, earlier, self.args.wants_access());
-        Ok(())
+        Ok(exposure::find_exposure(&limit.readers, earlier))
     }
 
     /// Describes where the restore reads the objects of a bucket: in which backup and run, and with
@@ -234,13 +251,8 @@ impl RunReader<'_> {
 
     /// Returns whether `bucket` may go into the cluster's bucket of its name, which may be another
     /// one than in the backup. If not, the notes get the reason.
-    fn admit_target(
-        &self,
-        state: &BucketState,
-        bucket: &InventoryBucket,
-        notes: &mut Notes,
-    ) -> bool {
-        let existing = find_target_bucket(bucket, self.target).map(|at| &self.target.buckets[at]);
+    fn admit_target(&self, state: &BucketState, bucket: &SourceBucket, notes: &mut Notes) -> bool {
+        let existing = find_restored_bucket(bucket, self.target).map(|at| &self.target.buckets[at]);
         let Some(existing) = existing.filter(|it| it.id != bucket.id && self.args.to.is_none())
         else {
             return true;
@@ -320,7 +332,7 @@ impl RunReader<'_> {
 
 /// Whether the bucket gets any name in the cluster: a global alias, or a local alias of an access
 /// key that the cluster will have. `keys` are the access keys of the restore.
-fn has_usable_name(bucket: &InventoryBucket, keys: &[InventoryKey]) -> bool {
+fn has_usable_name(bucket: &SourceBucket, keys: &[InventoryKey]) -> bool {
     let is_withheld = |id: &String| keys.iter().any(|key| key.id == *id && key.is_withheld);
     let gives_name = |grant: &Grant| !grant.aliases.is_empty() && !is_withheld(&grant.key);
     !bucket.aliases.is_empty() || bucket.grants.iter().any(gives_name)
@@ -373,7 +385,7 @@ fn select_states<'a>(
 }
 
 /// Converts the state of a bucket in the backup into the form that a transfer works with.
-fn convert_state(state: &BucketState) -> InventoryBucket {
+fn convert_state(state: &BucketState) -> SourceBucket {
     // The backup may have recorded the aliases that mark an unfinished restore. They are removed,
     // so that the restored bucket does not get them as names.
     let mut record = state.bucket.clone();
@@ -389,7 +401,7 @@ fn convert_state(state: &BucketState) -> InventoryBucket {
         settings,
         creator,
     } = record;
-    let mut bucket = InventoryBucket {
+    let mut bucket = SourceBucket {
         id,
         aliases: global_aliases,
         grants: grants.iter().map(convert_grant).collect(),
@@ -398,7 +410,7 @@ fn convert_state(state: &BucketState) -> InventoryBucket {
         public_prefixes,
         creator,
         features: ObjectFeatures { has_attributes: true, has_acls: true, ..Default::default() },
-        ..InventoryBucket::default()
+        ..SourceBucket::default()
     };
     // Messages use the first alias. That should be the name which the user sees in the backup.
     bucket.aliases.sort_by_key(|alias| *alias != state.folder);
@@ -428,7 +440,7 @@ fn convert_grant(grant: &GrantRecord) -> Grant {
 /// Turns a bucket into a harmless copy with another name, for `--to`. Nobody has access to the
 /// copy, no rule deletes its objects, it sends no events, and no lock keeps the user from deleting
 /// it again.
-fn rename_bucket(bucket: &mut InventoryBucket, name: &str) {
+fn rename_bucket(bucket: &mut SourceBucket, name: &str) {
     bucket.former_names = bucket.list_pattern_names();
     // With its ID, the transfer would find the original bucket, and restore into that.
     bucket.id = String::new();
@@ -448,7 +460,11 @@ fn rename_bucket(bucket: &mut InventoryBucket, name: &str) {
 /// The plan gives permissions only to the access keys in `keys`. An access key that exists only in
 /// the cluster shall get its permissions, too, so it is added to `keys`. It is added exactly as the
 /// cluster has it, so the plan changes nothing else about it.
-fn resolve_grants(bucket: &mut InventoryBucket, keys: &mut Vec<InventoryKey>, target: &Inventory) {
+fn resolve_grants(
+    bucket: &mut SourceBucket,
+    keys: &mut Vec<InventoryKey>,
+    target: &ClusterInventory,
+) {
     let mut lacking = 0;
     for grant in std::mem::take(&mut bucket.grants) {
         if !keys.iter().any(|key| key.id == grant.key) {

@@ -5,7 +5,8 @@ use mews_admin_api::api::BucketCreator;
 use mews_domain::bucket::readers::Readers;
 
 use crate::transfer::model::{
-    grant::Grant, inventory::InventoryBucket, setting::POLICY, statement::has_deny,
+    cluster::ClusterBucket, grant::Grant, inventory::SourceBucket, setting::POLICY,
+    statement::has_deny,
 };
 
 /// A bucket in a run before the restored one.
@@ -16,22 +17,25 @@ pub struct EarlierState {
     pub is_listed: bool,
 }
 
-/// Takes the public access out of a bucket that its run has not fully listed, unless the bucket has
-/// had that access ever since its last full listing.
+/// A bucket that may have objects from a time at which it was less public.
+pub struct Exposure {
+    /// The last run with a full listing of the bucket.
+    listing_run: Option<u64>,
+}
+
+/// Checks a bucket that its run has not fully listed, and that has these `readers` there. It is not
+/// exposed if it has had them ever since its last full listing.
 ///
 /// A run records the settings before it lists the objects. If the owner has deleted a private
 /// object, and then published the bucket, an interrupted run has both. No consent lifts this guard,
 /// because the user cannot see such an object in the plan.
 ///
 /// `earlier` has the bucket in each earlier run, the newest first, and `None` for a run that is
-/// damaged or lacks the bucket. Without `wants_access`, the restore gives no public access anyway,
-/// but its objects must still stay out of a bucket that is public now.
-pub fn withhold_new_readers(
-    bucket: &mut InventoryBucket,
+/// damaged or lacks the bucket.
+pub fn find_exposure(
+    readers: &Readers,
     earlier: impl Iterator<Item = Option<EarlierState>>,
-    wants_access: bool,
-) {
-    let Some(readers) = &bucket.former_readers else { return };
+) -> Option<Exposure> {
     let mut was_as_public = true;
     let mut listing_run = None;
     for state in earlier {
@@ -45,14 +49,11 @@ pub fn withhold_new_readers(
     if listing_run.is_none() {
         was_as_public &= readers.list_public_gains(&Readers::default()).is_empty();
     }
-    if was_as_public {
-        return;
-    }
-    bucket.former_readers = Some(Readers::default());
-    bucket.is_limit_final = true;
-    if !wants_access {
-        return;
-    }
+    if was_as_public { None } else { Some(Exposure { listing_run }) }
+}
+
+/// An exposed bucket without its public access.
+pub fn close_bucket(mut bucket: SourceBucket, Exposure { listing_run }: Exposure) -> SourceBucket {
     let advice = listing_run.map_or_default(|run| {
         format!("Run {run} is the last one with a full listing; select it with --at {run}. ")
     });
@@ -66,23 +67,23 @@ pub fn withhold_new_readers(
         bucket.withhold_all_grants();
     }
     bucket.close_public_access();
+    bucket
 }
 
 /// Whether the `creator` of the cluster's bucket, `existing`, had no permission on the `original`
 /// bucket of that name.
 pub fn is_stranger(
     creator: &BucketCreator,
-    existing: &InventoryBucket,
-    original: &InventoryBucket,
+    existing: &ClusterBucket,
+    original: &SourceBucket,
 ) -> bool {
     let key = &creator.access_key_id;
-    let may_use =
-        |bucket: &InventoryBucket| bucket.find_grant(key).is_some_and(Grant::has_permissions);
+    let may_use = |grant: Option<&Grant>| grant.is_some_and(Grant::has_permissions);
     // A restore gives its new bucket the original's creator, even if that key had lost its
     // permissions on the original. Such a key has none on `existing` either, and is no stranger.
-    let is_set_by_restore =
-        original.creator.as_ref().is_some_and(|it| it.access_key_id == *key) && !may_use(existing);
-    !may_use(original) && !is_set_by_restore
+    let is_set_by_restore = original.creator.as_ref().is_some_and(|it| it.access_key_id == *key)
+        && !may_use(existing.find_grant(key));
+    !may_use(original.find_grant(key)) && !is_set_by_restore
 }
 
 #[cfg(test)]
@@ -103,35 +104,37 @@ mod tests {
             ("p", false),
             ("", false),
         ] {
-            let mut bucket =
-                InventoryBucket { public_prefixes: Some(Vec::new()), ..Default::default() };
+            let bucket = SourceBucket { public_prefixes: Some(Vec::new()), ..Default::default() };
             let public = bucket.find_access().find_readers();
-            bucket.former_readers = Some(public.clone());
             let earlier = runs.chars().map(|letter| {
                 let was_public = letter.eq_ignore_ascii_case(&'p');
                 let readers = if was_public { public.clone() } else { Readers::default() };
                 let state = EarlierState { run: 1, readers, is_listed: letter.is_uppercase() };
                 (letter != '-').then_some(state)
             });
-            withhold_new_readers(&mut bucket, earlier, true);
-            assert_eq!(bucket.public_prefixes.is_some(), stays_public, "{runs}");
-            assert_eq!(bucket.is_limit_final, !stays_public, "{runs}");
+            let exposure = find_exposure(&public, earlier);
+            assert_eq!(exposure.is_none(), stays_public, "{runs}");
+            assert!(exposure.is_none_or(|it| close_bucket(bucket, it).public_prefixes.is_none()));
         }
     }
 
     #[test]
     fn creator_is_a_stranger_without_a_permission_on_the_original() {
         let creator = BucketCreator { access_key_id: "key".to_owned(), name: String::new() };
-        let closed = InventoryBucket::default();
-        let usable = InventoryBucket { grants: vec![Grant::full("key")], ..closed.clone() };
-        let taken_away = InventoryBucket { creator: Some(creator.clone()), ..closed.clone() };
+        let closed = SourceBucket::default();
+        let usable = SourceBucket { grants: vec![Grant::full("key")], ..closed.clone() };
+        let taken_away = SourceBucket { creator: Some(creator.clone()), ..closed.clone() };
         for (row, (existing, original, expected)) in (1..).zip([
             (&usable, &closed, true),
             (&usable, &usable, false),
             (&usable, &taken_away, true),
             (&closed, &taken_away, false),
         ]) {
-            assert_eq!(is_stranger(&creator, existing, original), expected, "row {row}");
+            assert_eq!(
+                is_stranger(&creator, &existing.clone().into(), original),
+                expected,
+                "row {row}"
+            );
         }
     }
 }

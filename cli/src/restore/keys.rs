@@ -11,9 +11,7 @@ use crate::{
     client::wall_clock,
     failure::Failure,
     transfer::model::{
-        inventory::{Inventory, InventoryKey},
-        notes::Notes,
-        options::AccessConsent,
+        cluster::ClusterInventory, inventory::InventoryKey, notes::Notes, options::AccessConsent,
     },
 };
 
@@ -22,7 +20,7 @@ use crate::{
 pub fn select_keys(
     folder: &Folder,
     run: u64,
-    target: &Inventory,
+    target: &ClusterInventory,
     consent: AccessConsent,
     notes: &mut Notes,
 ) -> Result<Vec<InventoryKey>, Failure> {

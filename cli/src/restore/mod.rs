@@ -100,13 +100,13 @@ fn plan_restore<'a>(
     } else {
         plain::read_plain_folder(args)?
     };
-    options.consent = contents.consent;
+    options.flags.consent = contents.consent;
     let is_selection = !args.bucket.is_empty() || !args.exclude.is_empty() || args.to.is_some();
     contents.inventory.purpose =
         if args.lost { Purpose::HealLost { is_selection } } else { Purpose::Restore };
     if !args.lost && contents.kind != FolderKind::Plain {
         contents.inventory.scope = Some(args.to_scope(only_missing));
     }
-    let source = placement::place_buckets(contents, &target, args);
-    Session::new(client, cluster, source, target, options)
+    let (source, placements) = placement::place_buckets(contents, &target, args);
+    Session::for_restore(client, cluster, (source, target), placements, options)
 }

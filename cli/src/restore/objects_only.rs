@@ -7,28 +7,28 @@
 
 use crate::transfer::{
     model::{
-        inventory::{InventoryBucket, Treatment},
-        setting::POLICY,
+        cluster::ClusterBucket, inventory::SourceBucket, placement::Treatment, setting::POLICY,
         statement::has_deny,
     },
     plan::risks::list_risky_changes,
 };
 
-/// Reports each setting of the cluster's bucket, `existing`, that may be an attacker's. `bucket` is
-/// the same bucket in the backup, and must still have all its settings.
-pub fn note_risky_settings(bucket: &mut InventoryBucket, existing: &InventoryBucket) {
-    for setting in list_risky_changes(existing, bucket) {
-        bucket.notes.report_omission(format!(
+/// Describes each setting of the cluster's bucket, `existing`, that may be an attacker's. `bucket`
+/// is the same bucket in the backup, and must still have all its settings.
+pub fn describe_risky_settings(bucket: &SourceBucket, existing: &ClusterBucket) -> Vec<String> {
+    let describe = |setting| {
+        format!(
             "{setting}: changed since the backup, and may give access or delete objects. Check \
              that, because --objects-only changes no setting"
-        ));
-    }
+        )
+    };
+    list_risky_changes(existing, bucket).into_iter().map(describe).collect()
 }
 
-/// Takes all permissions and public access out of a bucket of the backup. For a bucket that the
+/// A bucket of the backup without its permissions and its public access. For a bucket that the
 /// restore creates, the notes say what it lacks.
-pub fn withhold_access(bucket: &mut InventoryBucket) {
-    if bucket.treatment == Treatment::Create {
+pub fn remove_access(mut bucket: SourceBucket, treatment: Treatment) -> SourceBucket {
+    if treatment == Treatment::Create {
         bucket
             .notes
             .hint("it comes back private, and without permissions. See `mews bucket allow`");
@@ -47,6 +47,7 @@ pub fn withhold_access(bucket: &mut InventoryBucket) {
     // The ACLs are still compared, to find the objects that an attacker has made public.
     bucket.features.has_acls = has_acls;
     bucket.features.gives_no_acls = true;
+    bucket
 }
 
 #[cfg(test)]
@@ -56,10 +57,10 @@ mod tests {
     #[test]
     fn created_bucket_reports_its_dropped_policy_and_fails_for_a_deny() {
         for (effect, omissions, hints) in [("Deny", 1, 1), ("Allow", 0, 2)] {
-            let mut bucket = InventoryBucket { treatment: Treatment::Create, ..Default::default() };
+            let mut bucket = SourceBucket::default();
             let policy = format!(r#"{{"Statement": {{"Effect": "{effect}"}}}}"#);
             bucket.replace_setting(POLICY, Some(policy));
-            withhold_access(&mut bucket);
+            let bucket = remove_access(bucket, Treatment::Create);
             assert_eq!(bucket.find_setting(POLICY), None);
             assert_eq!(
                 (bucket.notes.omissions.len(), bucket.notes.hints.len()),

@@ -11,17 +11,21 @@ use mews_domain::bucket::mark;
 use super::{args::RestoreArgs, objects_only};
 use crate::transfer::{
     model::{
+        cluster::{ClusterBucket, ClusterInventory},
         grant::Grant,
-        inventory::{Inventory, InventoryBucket, Treatment},
+        inventory::{Inventory, SourceBucket},
         options::AccessConsent,
+        placement::{Destination, Placement, ReaderLimit, Stance, Treatment},
     },
-    plan::changes::find_target_bucket,
+    plan::{cutover::Placements, pairing::find_restored_bucket},
 };
 
 /// The contents of the folder that the user restores: a backup, or an ordinary folder.
 pub struct FolderContents {
     pub kind: FolderKind,
     pub inventory: Inventory,
+    /// One for each bucket of the inventory; `None` if its objects may have any readers.
+    pub limits: Vec<Option<ReaderLimit>>,
     pub consent: AccessConsent,
 }
 
@@ -106,19 +110,23 @@ fn classify_request(args: &RestoreArgs) -> Request {
     }
 }
 
-/// Gives each bucket of the folder its treatment, and returns the inventory of those that are
-/// restored. `target` is the inventory of the cluster.
+/// Returns the inventory of the buckets that are restored, and their placements in the cluster,
+/// whose inventory is `target`.
 pub fn place_buckets(
     contents: FolderContents,
-    target: &Inventory,
+    target: &ClusterInventory,
     args: &RestoreArgs,
-) -> Inventory {
-    let FolderContents { kind, mut inventory, .. } = contents;
+) -> (Inventory, Placements) {
+    let FolderContents { kind, mut inventory, limits, .. } = contents;
     let request = classify_request(args);
-    for mut bucket in std::mem::take(&mut inventory.buckets) {
-        let state = examine_target(&bucket, target);
+    let stance = if args.objects_only { Stance::ObjectsOnly } else { Stance::Restoring };
+    let mut placements = Placements { stance, ..Placements::default() };
+    for (mut bucket, limit) in std::mem::take(&mut inventory.buckets).into_iter().zip(limits) {
+        let destination =
+            find_restored_bucket(&bucket, target).map_or(Destination::New, Destination::Existing);
+        let existing = destination.find_bucket(target);
+        let state = existing.map_or(TargetState::Missing, |it| examine_target(&bucket, it, target));
         let Some(treatment) = choose_treatment(kind, request, state) else { continue };
-        bucket.treatment = treatment;
         // The bucket's hints are about its permissions and aliases. `ObjectsOnly` changes neither,
         // so the hints would mislead.
         if treatment == Treatment::ObjectsOnly {
@@ -129,24 +137,28 @@ pub fn place_buckets(
             let knows_settings = kind == FolderKind::Backup && args.to.is_none();
             if knows_settings
                 && treatment == Treatment::ObjectsOnly
-                && let Some(position) = find_target_bucket(&bucket, target)
+                && let Some(existing) = existing
             {
-                objects_only::note_risky_settings(&mut bucket, &target.buckets[position]);
+                let risks = objects_only::describe_risky_settings(&bucket, existing);
+                bucket.notes.omissions.extend(risks);
             }
-            objects_only::withhold_access(&mut bucket);
+            bucket = objects_only::remove_access(bucket, treatment);
         }
         inventory.buckets.push(bucket);
+        placements.buckets.push(Placement { destination, treatment, stance, witness: None, limit });
     }
-    inventory
+    (inventory, placements)
 }
 
-/// Finds the cluster's bucket that would receive `bucket`, and tells its state. A restore gives its
+/// The state of `existing`, the cluster's bucket that would receive `bucket`. A restore gives its
 /// new buckets temporary aliases, its *marks*. A bucket that still has a mark is the work of an
 /// interrupted restore.
-fn examine_target(bucket: &InventoryBucket, target: &Inventory) -> TargetState {
-    let Some(position) = find_target_bucket(bucket, target) else { return TargetState::Missing };
-    let is_store_empty = !target.buckets.iter().any(InventoryBucket::may_have_objects);
-    let existing = &target.buckets[position];
+fn examine_target(
+    bucket: &SourceBucket,
+    existing: &ClusterBucket,
+    target: &ClusterInventory,
+) -> TargetState {
+    let is_store_empty = !target.buckets.iter().any(ClusterBucket::may_have_objects);
     // An empty store is not always a new one. If the bucket has the same ID as in the backup, this
     // is the old store, and somebody has deleted its objects.
     let is_new_store = is_store_empty && existing.id != bucket.id;
@@ -165,11 +177,11 @@ fn examine_target(bucket: &InventoryBucket, target: &Inventory) -> TargetState {
 
 /// Whether this is the bucket `default`, without any setting that the first start of a store does
 /// not make.
-fn is_untouched_default(bucket: &InventoryBucket) -> bool {
+fn is_untouched_default(bucket: &ClusterBucket) -> bool {
     bucket.aliases == [DEFAULT_BUCKET]
         && bucket.settings.is_empty()
         && bucket.public_prefixes.is_none()
-        && (bucket.max_size, bucket.max_objects) == (None, None)
+        && bucket.quotas == (None, None)
 }
 
 #[cfg(test)]

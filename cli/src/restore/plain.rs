@@ -11,7 +11,6 @@ use std::{
 use mews_backup::Folder;
 use mews_base::shell::quote;
 use mews_domain::bucket::name;
-use mews_domain::bucket::readers::Readers;
 
 use super::{
     args::RestoreArgs,
@@ -22,7 +21,8 @@ use crate::{
     admin::prefix::warn_of_odd_prefixes,
     failure::Failure,
     transfer::model::{
-        inventory::{Inventory, InventoryBucket},
+        inventory::{Inventory, SourceBucket},
+        placement::ReaderLimit,
         source::{FileBucket, FileOrigin, ObjectSource},
     },
 };
@@ -48,15 +48,19 @@ pub fn read_plain_folder(args: &RestoreArgs) -> Result<FolderContents, Failure> 
     warn_of_odd_prefixes(&name, &args.prefix);
     let prefix = args.prefix.clone().unwrap_or_default();
     let files = FileBucket { origin: FileOrigin::Plain(dir), prefix };
-    inventory.buckets.push(InventoryBucket {
+    inventory.buckets.push(SourceBucket {
         aliases: vec![name],
         object_source: Some(ObjectSource::Files(Rc::new(files))),
-        // The files must stay private, unless `--to` shows that they are meant for this very
-        // bucket.
-        former_readers: if args.to.is_some() { None } else { Some(Readers::default()) },
-        ..InventoryBucket::default()
+        ..SourceBucket::default()
     });
-    Ok(FolderContents { kind: FolderKind::Plain, inventory, consent: find_consent(args, None) })
+    // The files must stay private, unless `--to` shows that they are meant for this very bucket.
+    let limits = vec![if args.to.is_some() { None } else { Some(ReaderLimit::default()) }];
+    Ok(FolderContents {
+        kind: FolderKind::Plain,
+        inventory,
+        limits,
+        consent: find_consent(args, None),
+    })
 }
 
 /// Returns the absolute path of the folder, if it is plausible that the user wants to upload it.

@@ -1,8 +1,10 @@
 //! Carries out a confirmed plan, in an order that is safe wherever the command is interrupted:
 //!
-//! 1. Create the access keys and the buckets. Nobody has access to a new bucket yet.
+//! 1. Create the access keys and the buckets. Nobody has access to a new bucket yet. An import
+//!    records the origin of each bucket.
 //! 2. For each bucket, write its settings, and only then its permissions and public access. So a
-//!    `Deny` in its policy is in force before anybody can use the bucket.
+//!    `Deny` in its policy is in force before anybody can use the bucket. An import then records
+//!    the access that it has given.
 //! 3. With `--delete`, delete objects in all buckets. Then copy the objects of each bucket, and
 //!    write the settings that would have hindered the copy. An import lifts a bucket's quota
 //!    during its copy.
@@ -22,14 +24,21 @@ use mews_admin_api::{
 use mews_domain::bucket::mark;
 
 use super::{
+    census::{find_overlap, take_census},
     copy::{
         pair::{BucketPair, SyncMode},
         progress::Progress,
         settings::{write_deferred_settings, write_settings},
-        walk::{BucketDiff, BucketWalk, WalkEnd, take_census},
+        walk::{BucketDiff, BucketWalk, WalkEnd},
     },
-    model::{inventory::Treatment, version::KeyVersions},
-    plan::{deletion::find_refusal, marks, settings::SettingsPlan},
+    model::{census::Overlap, placement::Treatment, version::KeyVersions},
+    plan::{
+        decision::{Reason, Verdicts},
+        marks,
+        settings::SettingsPlan,
+    },
+    provenance::record_origins,
+    read::cluster::fetch_inventory,
     report::Summary,
     session::Session,
     survey::BucketSurvey,
@@ -39,7 +48,7 @@ use crate::{
         bucket::build_alias_request,
         change::{Change, ChangeApplier},
     },
-    client::S3Bucket,
+    client::{S3Bucket, S3Connection},
     failure::Failure,
 };
 
@@ -54,6 +63,7 @@ struct ReadyBucket {
     /// The object keys that need work, if the preview has found them all. With `None`, all objects
     /// are compared again.
     pending: Option<Vec<KeyVersions>>,
+    verdicts: Verdicts,
     /// Whether the preview has announced deletions.
     has_deletions: bool,
     /// Whether the bucket's quota is lifted during the copy.
@@ -73,10 +83,16 @@ pub fn apply_plan(
     let mut summary = Summary::new(session.plan.notes.clone());
     let mut applier = ChangeApplier::new(session.client);
     create_keys_and_buckets(session, &mut applier);
+    // A bucket without its origin counts as one whose creation has failed, and so gets nothing.
+    for (name, failure) in record_origins(session, &session.target, &applier.bucket_ids) {
+        applier.bucket_ids.remove(&name);
+        summary.record_failure(format!("bucket {name}: {failure}"));
+    }
     let marked = add_copy_marks(session, &surveys, &mut applier);
 
     let mut ready = Vec::new();
     let mut lacks_bucket = false;
+    let changes_settings = surveys.iter().flatten().any(|it| !it.settings.writes.is_empty());
     for (position, survey) in surveys.into_iter().enumerate() {
         let name = session.name_bucket(position);
         let Some(survey) = survey else { continue };
@@ -99,13 +115,20 @@ pub fn apply_plan(
         }
     }
 
-    for bucket in ready.iter().filter(|bucket| bucket.has_deletions) {
+    if !session.source.purpose.is_restore()
+        && (changes_settings || !session.plan.changes.is_empty())
+    {
+        record_given_access(session, &applier, &mut summary);
+    }
+
+    for bucket in ready.iter_mut().filter(|bucket| bucket.has_deletions) {
         let name = session.name_bucket(bucket.position);
-        match delete_objects(session, bucket) {
-            Ok(diff) => summary.add_tally(&name, diff.tally),
-            Err(reason) => {
-                summary.record_failure(format!("bucket {name}: nothing deleted: {reason}"))
-            }
+        if let Some(reason) = find_deletion_bar(session, bucket) {
+            bucket.verdicts = bucket.verdicts.forbid_deletions(reason);
+            let reason = reason.describe();
+            summary.record_failure(format!("bucket {name}: nothing deleted, because {reason}"));
+        } else {
+            summary.add_tally(&name, delete_objects(session, bucket).tally);
         }
     }
     let filled = fill_buckets(session, ready, &progress, &mut applier, &mut summary);
@@ -123,6 +146,21 @@ pub fn apply_plan(
         summary.record_failure(failure);
     }
     summary
+}
+
+/// The end of step 2 of an import. The record comes after the access, because an interrupted import
+/// must still give that unasked. The cluster is read again, because it may have refused a change.
+fn record_given_access(session: &Session<'_>, applier: &ChangeApplier<'_>, summary: &mut Summary) {
+    match fetch_inventory(session.client, session.source.purpose) {
+        Ok(cluster) => {
+            for (name, failure) in record_origins(session, &cluster, &applier.bucket_ids) {
+                summary.record_failure(format!("bucket {name}: {failure}"));
+            }
+        }
+        Err(failure) => {
+            summary.record_failure(format!("cannot record the given access: {failure}"))
+        }
+    }
 }
 
 /// Whether the preview of an import has found nothing to do or to report among a bucket's objects,
@@ -148,7 +186,7 @@ fn create_keys_and_buckets(session: &Session<'_>, applier: &mut ChangeApplier<'_
         let name = bucket.name();
         applier.bucket_ids.insert(name.clone(), existing.id.clone());
         // A restore may take over an unused bucket, which then needs the marks of a new one.
-        let due_marks = match bucket.treatment {
+        let due_marks = match session.find_treatment(position) {
             Treatment::Create => {
                 vec![mark::build_access_mark(&name), mark::build_creation_mark(&name)]
             }
@@ -161,7 +199,8 @@ fn create_keys_and_buckets(session: &Session<'_>, applier: &mut ChangeApplier<'_
     }
     // Only a restore from a backup marks its new buckets; an import and an upload do not. Such a
     // restore is recognised by its buckets' treatment, which is "unfinished" for each new one.
-    let marks_new_buckets = session.source.buckets.iter().any(|it| it.treatment.is_unfinished());
+    let marks_new_buckets =
+        session.plan.buckets.iter().any(|it| it.placement.treatment.is_unfinished());
     for change in &session.plan.changes {
         if change.find_opened_bucket().is_some() || is_last_change(change) {
             continue;
@@ -183,14 +222,14 @@ fn add_copy_marks(
 ) -> BTreeSet<String> {
     let mut marked = BTreeSet::new();
     let Some(scope) = &session.source.scope else { return marked };
-    for (bucket, survey) in session.source.buckets.iter().zip(surveys) {
-        let name = bucket.name();
+    for (position, survey) in surveys.iter().enumerate() {
+        let name = session.name_bucket(position);
         let (Some(id), Some(survey)) = (applier.bucket_ids.get(&name).cloned(), survey) else {
             continue;
         };
         let tally = &survey.objects.tally;
         let has_work = tally.copied.count > 0 || tally.updated.count > 0 || tally.needs_repeat();
-        if has_work || bucket.treatment.is_unfinished() {
+        if has_work || session.find_treatment(position).is_unfinished() {
             let alias = mark::build_copy_mark(&id, &scope.to_string());
             applier.apply_each([marks::add_mark(&name, alias)].iter());
             marked.insert(id);
@@ -224,6 +263,7 @@ fn configure_bucket(
         target,
         settings,
         pending,
+        verdicts: session.plan.buckets[position].verdicts,
         has_deletions,
         lifts_quota,
         has_all_objects: false,
@@ -244,7 +284,7 @@ fn give_access(
         let changes = session.plan.changes.iter();
         applier.apply_each(changes.filter(|change| change.find_opened_bucket() == Some(&name)));
     }
-    if session.source.buckets[bucket.position].treatment == Treatment::Create {
+    if session.find_treatment(bucket.position) == Treatment::Create {
         remove_mark(session, bucket, &mark::build_access_mark(&name), summary);
     }
 }
@@ -253,24 +293,37 @@ impl ReadyBucket {
     /// `None` if nobody may read the objects at the source.
     fn pair_with_source(&self, session: &Session<'_>) -> Option<BucketPair> {
         let target = Some(self.target.clone());
-        session.pair_buckets(self.position, Some(&self.id), target, self.settings.features)
+        let pair =
+            session.pair_buckets(self.position, Some(&self.id), target, self.settings.features);
+        Some(BucketPair { verdicts: self.verdicts, ..pair? })
+    }
+}
+
+/// Why the deletions of the preview are no longer safe. Without the preview's keys, the walk
+/// deletes all that the source lacks by now. But the source may have been emptied, or the
+/// applications may have started, while the command waited for its confirmation.
+fn find_deletion_bar(session: &Session<'_>, bucket: &ReadyBucket) -> Option<Reason> {
+    if bucket.pending.is_some() {
+        return None;
+    }
+    let records = session.admin.bucket(&bucket.id);
+    if take_census(&mut S3Connection::new(&session.admin), &records).evidence.is_some() {
+        return Some(Reason::ClientsWrite);
+    }
+    match find_overlap(&session.source.buckets[bucket.position], &records, &session.options.exclude)
+    {
+        Overlap::Common => None,
+        Overlap::Disjoint { .. } => Some(Reason::NoCommonObject),
+        Overlap::Unknown(_) => Some(Reason::IncompleteListing),
     }
 }
 
 /// The beginning of step 3: deletes the objects of one bucket that the source no longer has.
-fn delete_objects(session: &Session<'_>, bucket: &ReadyBucket) -> Result<BucketDiff, String> {
-    let Some(pair) = bucket.pair_with_source(session) else { return Ok(BucketDiff::default()) };
+fn delete_objects(session: &Session<'_>, bucket: &ReadyBucket) -> BucketDiff {
+    let Some(pair) = bucket.pair_with_source(session) else { return BucketDiff::default() };
     let is_unlisted = |listed: &&KeyVersions| listed.source.is_empty();
     let keys =
         bucket.pending.as_ref().map(|keys| keys.iter().filter(is_unlisted).cloned().collect());
-    // Without the preview's keys, the walk deletes all that the source lacks by now. But the source
-    // may have been emptied while the command waited for its confirmation.
-    if keys.is_none()
-        && let Some(reason) =
-            find_refusal(&session.source.buckets[bucket.position], Some(&take_census(&pair)?))
-    {
-        return Err(reason);
-    }
     let walk = BucketWalk {
         pair: &pair,
         options: &session.options,
@@ -278,7 +331,7 @@ fn delete_objects(session: &Session<'_>, bucket: &ReadyBucket) -> Result<BucketD
         progress: &Progress::new("deleting: checked ", None),
         cache_space: &Cell::new(0),
     };
-    Ok(walk.walk_keys(keys))
+    walk.walk_keys(keys)
 }
 
 /// Step 3: copies the objects of each bucket. Returns the buckets in which each object was tried,
@@ -356,7 +409,7 @@ fn finish_bucket(
     let name = session.name_bucket(bucket.position);
     let before = session.find_target_bucket(bucket.position).map_or(&[][..], |it| &it.aliases);
     let mut added = Vec::new();
-    if session.source.buckets[bucket.position].treatment.is_unfinished() {
+    if session.find_treatment(bucket.position).is_unfinished() {
         restore_creator(session, bucket, summary)?;
         added.push(mark::build_creation_mark(&name));
     }

@@ -23,7 +23,8 @@ use super::{
         walk::BucketWalk,
     },
     model::{
-        inventory::{InventoryBucket, Purpose},
+        cluster::ClusterBucket,
+        inventory::Purpose,
         notes::Notes,
         source::ObjectSource,
         version::{KeyVersions, ListedVersion},
@@ -162,7 +163,7 @@ fn plan_searches(session: &Session<'_>) -> Vec<api::LostListRequest> {
     }
     let mut others = session.target.buckets.iter().filter(|it| !prefixes.contains_key(&*it.id));
     // The search of the whole cluster reads many small buckets with far fewer round trips.
-    let selects_all = prefixes.len() > 1 && !others.any(InventoryBucket::may_have_objects);
+    let selects_all = prefixes.len() > 1 && !others.any(ClusterBucket::may_have_objects);
     // `--lost` without a selection must fail if any bucket has lost objects, even one that the
     // backup lacks. So it searches the whole cluster, too.
     let must_heal_all = session.source.purpose == Purpose::HealLost { is_selection: false };

@@ -12,22 +12,25 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `apply`, `heal`, `report`, `revision`, `survey`, `session` | the steps of a transfer, over all buckets |
+//! | `apply`, `heal`, `provenance`, `report`, `survey`, `session`, `census` | the steps of a transfer, over all buckets |
 //! | `copy` | compares and copies the objects of one bucket |
 //! | `plan`, `read` | decides what changes; reads stores and folders |
 //! | `model` | the data |
 
 mod apply;
+mod census;
 mod copy;
 mod heal;
+mod hidden_keys;
 pub mod model;
 pub mod plan;
+mod provenance;
 pub mod read;
 mod report;
-mod revision;
 mod session;
 mod survey;
 mod temporary_key;
+mod withheld;
 
 use heal::LostObjects;
 use report::Preview;
@@ -55,12 +58,24 @@ pub struct Findings {
 /// Compares the settings and objects of all buckets. It changes none of them.
 pub fn compare_stores(session: &mut Session<'_>) -> Result<Findings, Failure> {
     let mut surveys = survey::survey_buckets(session)?;
-    if !session.source.purpose.is_restore() {
-        revision::revise_import(session, &mut surveys)?;
-    }
     let lost = heal::survey_losses(session, &mut surveys);
     let preview = Preview::new(session, &surveys);
     Ok(Findings { surveys, lost, preview })
+}
+
+fn may_ask(session: &Session<'_>) -> bool {
+    let options = &session.options;
+    !options.yes && !options.diff && !options.verify && can_ask()
+}
+
+/// Shows a user at a terminal the copies that an import withholds because clients write to the
+/// cluster, and returns whether the user wants them anyway.
+pub fn ask_for_late_copies(session: &Session<'_>, findings: &Findings) -> bool {
+    let Some(withheld) = findings.preview.withheld.as_ref().filter(|_| may_ask(session)) else {
+        return false;
+    };
+    terminal::print_to_stderr(&withheld.explain());
+    ask_yes_or_no("Copy them anyway?")
 }
 
 /// Shows a user at a terminal the access that the transfer withholds, and returns whether the user
@@ -68,8 +83,7 @@ pub fn compare_stores(session: &mut Session<'_>) -> Result<Findings, Failure> {
 /// overlooked in the whole plan. With `--yes`, the command asks no question, so the answer is no.
 pub fn ask_for_consent(session: &Session<'_>, findings: &Findings) -> bool {
     let withheld = &findings.preview.notes.withheld;
-    let options = &session.options;
-    if withheld.is_empty() || options.yes || options.diff || options.verify || !can_ask() {
+    if withheld.is_empty() || !may_ask(session) {
         return false;
     }
     let (heading, question) = match session.source.purpose.is_restore() {
@@ -78,7 +92,7 @@ pub fn ask_for_consent(session: &Session<'_>, findings: &Findings) -> bool {
             "Restore this access, too?",
         ),
         false => (
-            "The import can give further access to buckets that clients already use:",
+            "The import can give access that may have been withdrawn in the cluster:",
             "Import this access, too?",
         ),
     };

@@ -8,12 +8,15 @@ use serde_json::{Value, json};
 
 use super::{
     copy::tally::Tally,
-    model::{inventory::InventoryBucket, notes::Notes, setting::VERSIONING},
+    hidden_keys::note_hidden_keys,
+    model::{inventory::SourceBucket, notes::Notes, setting::VERSIONING},
     plan::settings::SettingsPlan,
     session::Session,
     survey::BucketSurvey,
+    withheld::WithheldCopies,
 };
 use crate::{
+    EXIT_USAGE,
     admin::{
         Output,
         change::{Change, Dialect},
@@ -46,6 +49,9 @@ pub struct Preview {
     published: Vec<String>,
     /// The number of objects whose lost data comes back.
     lost: u64,
+    pub withheld: Option<WithheldCopies>,
+    /// Those of the notes which only say that the source may hide objects.
+    hidden_keys: Notes,
     /// `import` or `restore`.
     verb: &'static str,
 }
@@ -71,6 +77,8 @@ impl Preview {
             deleted: 0,
             published: Vec::new(),
             lost: 0,
+            withheld: WithheldCopies::collect(session, surveys),
+            hidden_keys: Notes::default(),
             verb: if source.purpose.is_restore() { "restore" } else { "import" },
         };
         let mut buckets = Vec::new();
@@ -80,8 +88,9 @@ impl Preview {
             let tally = &survey.objects.tally;
             preview.add_settings(&name, &survey.settings);
             preview.add_objects(&name, tally);
-            if let Some(review) = session.reviews.get(position) {
-                preview.add_publications(&name, &review.gains, tally);
+            preview.add_publications(&name, &plan.buckets[position].review.gains, tally);
+            if let Some(listed) = survey.objects.source_keys {
+                note_hidden_keys(&mut preview.hidden_keys, bucket, listed, session.options.verify);
             }
             if tally.copied.count > 0 && session.lifts_quota(position) {
                 preview.notes.hint(format!(
@@ -94,6 +103,7 @@ impl Preview {
             }
             buckets.push(describe_bucket(bucket, tally));
         }
+        preview.notes.extend(&preview.hidden_keys);
         let has_compared_all = true;
         preview.notes.hints.extend(session.describe_exclusions(has_compared_all));
         preview.json = json!({
@@ -193,7 +203,11 @@ impl Preview {
             (false, false) => format!("Nothing to {verb}, but the lines with ! stay different."),
         };
         let differs = self.has_work || !self.notes.omissions.is_empty();
-        let page = append_notes(self.page, &self.notes).line(last);
+        let mut page = append_notes(self.page, &self.notes);
+        if let Some(withheld) = &self.withheld {
+            page = page.line(format!("note: {}", withheld.describe_ways_on()));
+        }
+        let page = page.line(last);
         let failure =
             if differs { Some("the cluster differs from the source".to_owned()) } else { None };
         Output::with_page(self.json, page).with_failure(failure).without_reason()
@@ -204,10 +218,18 @@ impl Preview {
     pub fn into_verify_output(mut self) -> Output {
         let differs = self.has_work || !self.notes.omissions.is_empty() || self.added > 0;
         self.json["verified"] = json!(!differs);
-        let page = append_notes(self.page, &self.notes).line(format!(
-            "Equal in both stores: {}.",
-            format_count(self.same, "object", "objects")
-        ));
+        let equal = format_count(self.same, "object", "objects");
+        let unproven = self.hidden_keys.omissions.len();
+        let has_proven_difference =
+            self.has_work || self.added > 0 || self.notes.omissions.len() > unproven;
+        if unproven > 0 && !has_proven_difference {
+            let page = Page::new().line(format!("All listed objects are equal: {equal}."));
+            let failure = "the source may have objects that it does not list".to_owned();
+            return Output::with_page(self.json, append_notes(page, &self.notes))
+                .with_failure(Some(failure));
+        }
+        let page =
+            append_notes(self.page, &self.notes).line(format!("Equal in both stores: {equal}."));
         let failure =
             if differs { Some("the cluster differs from the source".to_owned()) } else { None };
         Output::with_page(self.json, page).with_failure(failure)
@@ -244,7 +266,9 @@ impl Preview {
     /// The output after the transfer. Its text leaves out the notes that the preview has printed
     /// already.
     pub fn summarize_transfer(&self, summary: &Summary) -> Output {
-        let Summary { notes, failures, failed, .. } = summary;
+        let Summary { failures, failed, .. } = summary;
+        let mut notes = summary.notes.clone();
+        notes.extend(&self.hidden_keys);
         let json = json!({
             "applied": true,
             "objects": summary.copied,
@@ -256,10 +280,10 @@ impl Preview {
             "writtenMeanwhile": summary.written_meanwhile,
             "failed": failed,
             "failures": failures,
-            "notes": list_all_notes(notes),
+            "notes": list_all_notes(&notes),
             "omissions": notes.omissions,
         });
-        let mut new = notes.clone();
+        let mut new = notes;
         new.omissions.extend(failures.iter().cloned());
         new.omissions.retain(|note| !self.notes.omissions.contains(note));
         new.hints.retain(|note| !self.notes.hints.contains(note));
@@ -278,12 +302,20 @@ impl Preview {
         }
         let copied = format_count(summary.copied, "object", "objects");
         let page = page.line(format!("Copied {copied}, {}.", BinarySize(summary.bytes)));
-        Output::with_page(json, page).with_failure(summary.describe_failure())
+        let mut output = Output::with_page(json, page);
+        // A failure needs attention first. The repeated command names the withheld copies again.
+        match &self.withheld {
+            Some(withheld) if summary.has_no_failure() => {
+                output.failure_code = Some(EXIT_USAGE);
+                output.with_failure(Some(withheld.describe_ways_on()))
+            }
+            Some(_) | None => output.with_failure(summary.describe_failure()),
+        }
     }
 }
 
 /// One bucket in the output of `--json`.
-fn describe_bucket(bucket: &InventoryBucket, tally: &Tally) -> Value {
+fn describe_bucket(bucket: &SourceBucket, tally: &Tally) -> Value {
     let settings: Vec<_> = bucket.settings.iter().map(|setting| setting.kind.title()).collect();
     json!({
         "bucket": bucket.name(),
@@ -295,6 +327,7 @@ fn describe_bucket(bucket: &InventoryBucket, tally: &Tally) -> Value {
         "healed": tally.healed.count,
         "unchanged": tally.same,
         "excluded": tally.excluded,
+        "withheld": tally.withheld_copies.count,
         "newerInCluster": tally.newer.count,
         "onlyInCluster": tally.added.count + tally.orphaned.count + tally.deleted.count,
     })

@@ -3,28 +3,33 @@
 //! An *inventory* lists the access keys and buckets of a store. The *target* is the cluster. All
 //! steps refer to a bucket by its `position` in the inventory of the source.
 
-use std::{cell::RefCell, collections::BTreeMap};
+use std::cell::RefCell;
 
-use mews_admin_api::{api::BucketRecord, call};
+use mews_admin_api::call;
 use serde_json::Value;
 
 use super::{
+    census::take_censuses,
     copy::pair::BucketPair,
     model::{
-        inventory::{Inventory, InventoryBucket},
+        cluster::{ClusterBucket, ClusterInventory},
+        inventory::{Inventory, SourceBucket},
         options::TransferOptions,
         parsed::Encryption,
+        placement::Treatment,
         setting::{ENCRYPTION, Setting, VERSIONING},
     },
     plan::{
         TransferPlan,
-        access::review_plan,
-        changes::plan_changes,
-        review::AccessReview,
+        cutover::{Placements, place_buckets},
+        decision::Step,
+        pairing::find_candidates,
+        plan_transfer,
         settings::{SettingsPlan, TargetFeatures, plan_settings},
+        translation::{BucketAddress, find_address, translate_source},
     },
     read::{
-        cluster::{fetch_bucket_records, fetch_secrets},
+        cluster::{BucketRecords, fetch_bucket_records, fetch_deleted_keys, fetch_secrets},
         settings::convert_cluster_settings,
     },
     temporary_key::TemporaryKey,
@@ -41,15 +46,13 @@ pub struct Session<'a> {
     /// The S3 API of the cluster.
     pub(super) cluster: S3Store,
     /// The Admin API again, for the records of objects.
-    admin: S3Store,
+    pub(super) admin: S3Store,
     /// The records of buckets that [`Self::read_settings`] has fetched, but not used yet.
-    unused_records: RefCell<BTreeMap<String, BucketRecord>>,
+    unused_records: RefCell<BucketRecords>,
     pub(super) source: Inventory,
-    pub(super) target: Inventory,
+    pub(super) target: ClusterInventory,
     pub(super) options: TransferOptions,
     pub(super) plan: TransferPlan,
-    /// How public the objects of each bucket may become. Empty until an import is revised.
-    pub(super) reviews: Vec<AccessReview>,
     /// Whether the cluster has an encryption key for SSE-S3.
     can_encrypt: bool,
     /// The access key with which an import reads and writes the cluster's buckets. It is created on
@@ -58,17 +61,55 @@ pub struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    /// Plans the transfer of `source` into the cluster, whose inventory is `target`. Changes
-    /// nothing.
-    pub fn new(
+    /// Reads the remaining facts about an import of `source` into the cluster, whose inventory is
+    /// `target`, and plans it. Changes nothing.
+    pub fn for_import(
         client: &'a Client,
         cluster: S3Store,
         mut source: Inventory,
-        mut target: Inventory,
+        mut target: ClusterInventory,
         options: TransferOptions,
     ) -> Result<Self, Failure> {
-        select_buckets(&mut source, &target, &options);
+        let unselected = source.buckets.extract_if(.., |bucket| !options.selects_bucket(bucket));
+        source.other_buckets.extend(unselected);
+        let candidates = find_candidates(&source, &target);
+        if !options.bucket.is_empty() {
+            // A key counts if it has access to a selected bucket, at the source or in the cluster.
+            let copies = candidates.iter().filter_map(|it| Some(&target.buckets[it.position()?]));
+            let copies: Vec<_> = copies.collect();
+            source.keys.retain(|key| {
+                source.buckets.iter().any(|bucket| bucket.mentions_key(&key.id))
+                    || copies.iter().any(|copy| copy.mentions_key(&key.id))
+            });
+        }
         fetch_secrets(client, &source, &mut target)?;
+        target.deleted_keys = fetch_deleted_keys(client, &source, &target)?;
+        let admin = client.open_store()?;
+        let censuses = take_censuses(&admin, (&source, &target), &candidates, &options);
+        let placements = place_buckets(&source, &target, (&candidates, &censuses), options.flags);
+        let source = translate_source(source, &target, (&candidates, &placements), options.flags);
+        Self::new(client, cluster, (source, target), placements, options)
+    }
+
+    /// Plans a restore whose buckets are placed already. Changes nothing.
+    pub fn for_restore(
+        client: &'a Client,
+        cluster: S3Store,
+        (source, mut target): (Inventory, ClusterInventory),
+        placements: Placements,
+        options: TransferOptions,
+    ) -> Result<Self, Failure> {
+        fetch_secrets(client, &source, &mut target)?;
+        Self::new(client, cluster, (source, target), placements, options)
+    }
+
+    fn new(
+        client: &'a Client,
+        cluster: S3Store,
+        (mut source, target): (Inventory, ClusterInventory),
+        placements: Placements,
+        options: TransferOptions,
+    ) -> Result<Self, Failure> {
         // The token may lack the scope for the status. The default is then safe: the cluster may
         // have an encryption key.
         let status = client.call(call::GetClusterStatus, &[]).map_or_default(Value::from);
@@ -76,13 +117,7 @@ impl<'a> Session<'a> {
         for bucket in &mut source.buckets {
             note_obstacles(bucket, can_encrypt);
         }
-        let overwrites_buckets = options.overwrite && !options.objects_only;
-        let mut plan = plan_changes(&mut source, &target, overwrites_buckets);
-        plan.consent = options.consent;
-        let mut reviews = Vec::new();
-        if source.purpose.is_restore() {
-            reviews = review_plan(&mut plan, &source, &target);
-        }
+        let plan = plan_transfer(&source, &target, placements, options.flags);
         Ok(Self {
             client,
             cluster,
@@ -92,7 +127,6 @@ impl<'a> Session<'a> {
             target,
             options,
             plan,
-            reviews,
             can_encrypt,
             key: None,
         })
@@ -121,21 +155,26 @@ impl<'a> Session<'a> {
         self.source.buckets[position].name()
     }
 
+    pub(super) fn find_treatment(&self, position: usize) -> Treatment {
+        self.plan.buckets[position].placement.treatment
+    }
+
     /// The cluster's bucket that a bucket of the source goes into, if it existed before this
     /// command.
-    pub(super) fn find_target_bucket(&self, position: usize) -> Option<&InventoryBucket> {
-        self.plan.destinations[position].find_bucket(&self.target)
+    pub(super) fn find_target_bucket(&self, position: usize) -> Option<&ClusterBucket> {
+        self.plan.buckets[position].placement.destination.find_bucket(&self.target)
     }
 
     /// Whether an import lifts the quota of the cluster's bucket while it copies. It does so only
     /// if the bucket is to have the source's quota afterwards. After an interruption, a repeated
     /// import can set that quota again, whereas any other one would be lost.
     pub(super) fn lifts_quota(&self, position: usize) -> bool {
-        let present = self.find_target_bucket(position).map_or_default(InventoryBucket::quotas);
+        let present = self.find_target_bucket(position).map_or_default(|bucket| bucket.quotas);
         !self.source.purpose.is_restore()
             && self.source.is_complete
             && present != (None, None)
-            && (self.plan.overwrites || present == self.source.buckets[position].quotas())
+            && (self.plan.buckets[position].verdicts.allows(Step::ReplaceSetting)
+                || present == self.source.buckets[position].quotas())
     }
 
     /// Gets S3 access to the cluster's bucket with the ID `id`, which receives the source's bucket
@@ -145,21 +184,19 @@ impl<'a> Session<'a> {
         if self.source.purpose.is_restore() {
             return Ok(self.cluster.bucket(id));
         }
-        let source = &self.source.buckets[position];
-        let aliases = &self.find_target_bucket(position).unwrap_or(source).aliases;
-        let is_valid = |name: &&String| mews_domain::bucket::name::check(name).is_ok();
-        let global_alias = aliases.iter().find(is_valid).cloned();
-        // S3 requests address a bucket by a name. If the bucket has no global alias, the temporary
-        // access key gets a local alias for it.
-        let local_alias = if global_alias.is_none() { Some(source.name_by_id()) } else { None };
+        let address =
+            find_address(&self.source.buckets[position], self.find_target_bucket(position));
         let key = match self.key.take() {
             Some(key) => key,
             None => TemporaryKey::new(self.client)?,
         };
         let key = self.key.insert(key);
-        key.grant_access(id, local_alias.as_deref())?;
-        let name = global_alias.or(local_alias).unwrap_or_default();
-        Ok(self.cluster.with_key(&key.id, &key.secret).bucket(&name))
+        let (name, local_alias) = match &address {
+            BucketAddress::Global(name) => (name, None),
+            BucketAddress::Local(name) => (name, Some(name.as_str())),
+        };
+        key.grant_access(id, local_alias)?;
+        Ok(self.cluster.with_key(&key.id, &key.secret).bucket(name))
     }
 
     /// The settings of the cluster's bucket with this ID, which may have changed since the preview.
@@ -168,17 +205,22 @@ impl<'a> Session<'a> {
     pub(super) fn read_settings(&self, id: &str) -> Result<Vec<Setting>, String> {
         let mut records = self.unused_records.borrow_mut();
         if !records.contains_key(id) {
-            *records = fetch_bucket_records(self.client)
+            *records = fetch_bucket_records(self.client, self.source.purpose)
                 .map_err(|failure| format!("cannot read its settings in the cluster: {failure}"))?;
         }
-        let record = records.remove(id).ok_or("it was deleted in the cluster meanwhile")?;
+        let (record, _) = records.remove(id).ok_or("it was deleted in the cluster meanwhile")?;
         Ok(convert_cluster_settings(&record, self.source.purpose))
     }
 
     /// Plans the settings of a bucket, whose counterpart in the cluster has the `existing` ones.
     pub(super) fn plan_settings(&self, position: usize, existing: &[Setting]) -> SettingsPlan {
         let target = self.find_target_bucket(position);
-        plan_settings(&self.source.buckets[position], existing, target, &self.plan)
+        plan_settings(
+            &self.source.buckets[position],
+            existing,
+            target,
+            &self.plan.buckets[position],
+        )
     }
 
     /// Describes the copy of a bucket's objects into the cluster's bucket with the ID `id`, to
@@ -191,6 +233,7 @@ impl<'a> Session<'a> {
         target_features: TargetFeatures,
     ) -> Option<BucketPair> {
         let bucket = &self.source.buckets[position];
+        let plan = &self.plan.buckets[position];
         let mut source_features = bucket.features;
         // At the source, a `Deny` in the policy may override the public ACLs of objects. If the
         // cluster's bucket lacks that `Deny`, the ACLs must not be copied.
@@ -207,24 +250,11 @@ impl<'a> Session<'a> {
             lists_versions: bucket.find_setting(VERSIONING).is_some(),
             source_features,
             target_features,
-            is_unfinished: bucket.treatment.is_unfinished(),
+            is_unfinished: plan.placement.treatment.is_unfinished(),
             can_encrypt: self.can_encrypt,
-            has_client_writes: bucket.has_client_writes,
-            access_review: self.reviews.get(position).cloned().unwrap_or_default(),
+            verdicts: plan.verdicts,
+            access_review: plan.review.clone(),
         })
-    }
-}
-
-/// Removes the buckets from `source` that the options do not select. With `--bucket`, it also
-/// removes the access keys that have no access to a selected bucket, neither at the source nor in
-/// the cluster.
-fn select_buckets(source: &mut Inventory, target: &Inventory, options: &TransferOptions) {
-    source.buckets.retain(|bucket| options.selects_bucket(bucket));
-    if !options.bucket.is_empty() {
-        let is_selected = |bucket: &&InventoryBucket| options.selects_bucket(bucket);
-        let buckets: Vec<_> =
-            source.buckets.iter().chain(&target.buckets).filter(is_selected).collect();
-        source.keys.retain(|key| buckets.iter().any(|bucket| bucket.mentions_key(&key.id)));
     }
 }
 
@@ -240,7 +270,7 @@ fn has_encryption_key(status: &Value) -> bool {
 
 /// Notes that a bucket's objects cannot be read, and drops a default encryption that the cluster
 /// cannot do.
-fn note_obstacles(bucket: &mut InventoryBucket, can_encrypt: bool) {
+fn note_obstacles(bucket: &mut SourceBucket, can_encrypt: bool) {
     if bucket.object_source.is_none() && bucket.may_have_objects() {
         bucket.notes.report_omission(
             "no key may read its objects. Allow it to one, and repeat the command",

@@ -11,7 +11,8 @@ use super::{
         progress::Progress,
         walk::{BucketDiff, BucketWalk, CACHED_VERSIONS_MAX, WalkEnd},
     },
-    plan::{Destination, settings::SettingsPlan},
+    model::placement::Destination,
+    plan::{decision::Reason, settings::SettingsPlan},
     session::Session,
 };
 use crate::{client::S3Bucket, failure::Failure};
@@ -28,7 +29,7 @@ pub fn survey_buckets(session: &mut Session<'_>) -> Result<Vec<Option<BucketSurv
     let cache_space = Cell::new(CACHED_VERSIONS_MAX);
     let mut surveys = Vec::new();
     for position in 0..session.source.buckets.len() {
-        if session.plan.destinations[position] == Destination::Nowhere {
+        if session.plan.buckets[position].placement.destination == Destination::Nowhere {
             surveys.push(None);
             continue;
         }
@@ -37,21 +38,13 @@ pub fn survey_buckets(session: &mut Session<'_>) -> Result<Vec<Option<BucketSurv
             // If the temporary key exists, only its permission for this one bucket has failed.
             Err(failure) if session.has_temporary_key() => {
                 let name = session.name_bucket(position);
-                session.source.notes.report_omission(format!("bucket {name}: {failure}"));
+                session.plan.notes.report_omission(format!("bucket {name}: {failure}"));
                 None
             }
             Err(failure) => return Err(failure),
         });
     }
     Ok(surveys)
-}
-
-/// Compares one bucket again, because the plan for it has changed.
-pub fn repeat_survey(session: &mut Session<'_>, position: usize) -> Result<BucketSurvey, Failure> {
-    let target = open_contents(session, position)?;
-    // This survey remembers no differing keys, because the first surveys may have used up the
-    // memory for them.
-    survey_bucket(session, position, target, &Progress::new("compared ", None), &Cell::new(0))
 }
 
 /// Opens the cluster's bucket that receives the source's bucket at `position`. Returns `None` if
@@ -65,7 +58,7 @@ fn open_contents(session: &mut Session<'_>, position: usize) -> Result<Option<S3
 
 /// Compares one bucket. Fails only if a whole store has stopped answering.
 fn survey_bucket(
-    session: &Session<'_>,
+    session: &mut Session<'_>,
     position: usize,
     target: Option<S3Bucket>,
     progress: &Progress,
@@ -74,7 +67,7 @@ fn survey_bucket(
     let existing = session.find_target_bucket(position);
     let settings = session.plan_settings(position, existing.map_or(&[], |it| &it.settings));
     let id = existing.map(|it| it.id.as_str());
-    let objects = match session.pair_buckets(position, id, target, settings.features) {
+    let mut objects = match session.pair_buckets(position, id, target, settings.features) {
         // There are no objects to copy.
         None => BucketDiff::default(),
         Some(_) if session.source.purpose.only_heals() => BucketDiff::default(),
@@ -86,6 +79,12 @@ fn survey_bucket(
     };
     if objects.end == WalkEnd::StoreDown {
         return Err(Failure::Failed(objects.tally.failures.join("\n")));
+    }
+    if objects.source_keys.is_none() && objects.tally.deleted.count > 0 {
+        let plan = &mut session.plan.buckets[position];
+        plan.verdicts = plan.verdicts.forbid_deletions(Reason::IncompleteListing);
+        objects.tally.orphaned = std::mem::take(&mut objects.tally.deleted);
+        objects.tally.deletion_bar = Some(Reason::IncompleteListing);
     }
     Ok(BucketSurvey { settings, objects })
 }

@@ -1,6 +1,7 @@
 //! `mews import`: from one daemon into another, interrupted and resumed.
 
 mod access;
+mod cutover;
 mod deletions;
 mod differences;
 mod mock;
@@ -226,8 +227,8 @@ fn a_repeated_import_keeps_newer_objects(binary: &Path) {
     assert_omitted(&found, &["newer in the cluster, not replaced: 1 object (new)"]);
     assert!(found.to_string().contains("--overwrite replaces"), "{found}");
     assert_eq!(signed::get(&stores.target, "new").body, b"newer");
-    let found =
-        parse_summary(&stores.import_s3(&["--bucket", BUCKET, "--yes", "--json", "--overwrite"]));
+    let overwrite = ["--bucket", BUCKET, "--yes", "--json", "--overwrite", "--after-cutover"];
+    let found = parse_summary(&stores.import_s3(&overwrite));
     assert_eq!(found["objects"], 1, "{found}");
     assert_eq!(signed::get(&stores.target, "new").body, b"new");
 }

@@ -25,7 +25,7 @@ use super::{
     args::Minio,
     leading_slash::deny_leading_slashes,
     minio_defaults::apply_defaults,
-    store::{Credentials, add_own_key, list_buckets, skip_bucket},
+    store::{Credentials, add_own_key, find_address, list_buckets, skip_bucket},
 };
 use crate::{
     admin::value::{as_list, format_time, object_fields, to_text},
@@ -33,9 +33,9 @@ use crate::{
     failure::Failure,
     transfer::{
         model::{
-            census::KeyCount,
+            census::HiddenKeys,
             grant::Grant,
-            inventory::{Inventory, InventoryBucket, InventoryKey, KeyStatement},
+            inventory::{Inventory, InventoryKey, KeyStatement, SourceBucket},
             notes::Notes,
             options::TransferOptions,
             setting::{ACL, POLICY, list_imported_kinds},
@@ -53,15 +53,22 @@ pub fn read_source(args: Minio, options: &TransferOptions) -> Result<Inventory, 
     let store = key.open_store(&args.url, None)?;
     let names = list_buckets(&store)?;
     options.check_bucket_names(&names)?;
-    let mut inventory = Inventory::default();
+    let mut inventory = Inventory { address: find_address(&store), ..Inventory::default() };
     let info = fetch_server_info(&store, &mut inventory.notes);
-    for name in names.iter().filter(|name| options.selects_name(name)) {
+    for name in &names {
+        if !options.selects_name(name) {
+            inventory.other_buckets.push(name_bucket(name, &info));
+            continue;
+        }
         match read_bucket(&store, name, &info) {
             Ok(bucket) => inventory.buckets.push(bucket),
-            Err(reason) => skip_bucket(&mut inventory, &store, name, &reason)?,
+            Err(reason) => {
+                skip_bucket(&mut inventory, &store, name, &reason)?;
+                inventory.other_buckets.push(name_bucket(name, &info));
+            }
         }
     }
-    add_key_counts(&store, &mut inventory);
+    add_key_counts(&store, &info, &mut inventory);
     match fetch_iam_export(&store) {
         Ok(users) => {
             for bucket in &mut inventory.buckets {
@@ -137,11 +144,18 @@ fn fetch_server_info(store: &S3Store, notes: &mut Notes) -> Value {
     info
 }
 
+/// A bucket with only its name and its ID. MinIO has an ID for the whole server, in `info`.
+fn name_bucket(name: &str, info: &Value) -> SourceBucket {
+    let deployment = info["deploymentID"].as_str().filter(|id| !id.is_empty());
+    let origin_id = deployment.map(|id| format!("{id}/{name}"));
+    SourceBucket { aliases: vec![name.to_owned()], origin_id, ..SourceBucket::default() }
+}
+
 /// Reads the settings of one bucket. `info` is the description of the server. MinIO has no real
 /// ACLs.
-fn read_bucket(store: &S3Store, name: &str, info: &Value) -> Result<InventoryBucket, String> {
+fn read_bucket(store: &S3Store, name: &str, info: &Value) -> Result<SourceBucket, String> {
     let s3_bucket = store.bucket(name);
-    let mut bucket = InventoryBucket { aliases: vec![name.to_owned()], ..Default::default() };
+    let mut bucket = name_bucket(name, info);
     let kinds: Vec<_> = list_imported_kinds().into_iter().filter(|kind| *kind != ACL).collect();
     read_from_source(&mut bucket, &s3_bucket, &kinds)?;
     apply_defaults(&mut bucket, &s3_bucket, info);
@@ -157,7 +171,7 @@ fn read_bucket(store: &S3Store, name: &str, info: &Value) -> Result<InventoryBuc
 
 /// Replaces the policy of a bucket by statements for unsigned requests. MinIO applies a bucket's
 /// policy only to those. In Mews, the same policy would also give access to each key.
-fn convert_bucket_policy(bucket: &mut InventoryBucket) {
+fn convert_bucket_policy(bucket: &mut SourceBucket) {
     let Some(document) = bucket.find_setting(POLICY) else { return };
     let policy = serde_json::from_str::<Value>(document);
     bucket.replace_setting(POLICY, None);
@@ -223,26 +237,29 @@ fn fetch_quota(store: &S3Store, bucket: &str) -> Result<Option<u64>, MinioError>
     Ok(["size", "quota"].iter().find_map(|name| quota[name].as_u64().filter(|bytes| *bytes > 0)))
 }
 
-/// Gives each bucket MinIO's own count of its keys, and names the buckets that have none.
-fn add_key_counts(store: &S3Store, inventory: &mut Inventory) {
-    let usage = call_admin_api(store, "datausageinfo", "").and_then(|answer| parse_json(&answer));
-    let reason =
-        usage.as_ref().map_or_else(MinioError::to_string, |_| "not counted yet".to_owned());
-    let usage = usage.unwrap_or_default();
-    let time = format_time(usage["lastUpdate"].as_str().unwrap_or_default());
-    let mut uncounted = Vec::new();
+/// Gives each bucket MinIO's own count of its keys. `info` is the description of the server.
+fn add_key_counts(store: &S3Store, info: &Value, inventory: &mut Inventory) {
+    let drives: usize =
+        as_list(&info["servers"]).iter().map(|it| as_list(&it["drives"]).len()).sum();
+    let usage = match drives {
+        0 => Err("the number of its drives is unknown".to_owned()),
+        1 => call_admin_api(store, "datausageinfo", "")
+            .and_then(|answer| parse_json(&answer))
+            .map_err(|error| format!("its count cannot be read ({error})")),
+        // Its scanner then skips the folders below an object, too.
+        _ => Err("its count omits them if it has several drives".to_owned()),
+    };
     for bucket in &mut inventory.buckets {
-        match usage["bucketsUsageInfo"][bucket.name()]["objectsCount"].as_u64() {
-            Some(keys) => bucket.key_count = Some(KeyCount { keys, time: time.clone() }),
-            None => uncounted.push(bucket.name()),
-        }
-    }
-    if !uncounted.is_empty() {
-        inventory.notes.hint(format!(
-            "MinIO gives no count of the keys in {} ({reason}), so keys that it does not list go \
-             unnoticed",
-            uncounted.join(", ")
-        ));
+        bucket.hidden_keys = match &usage {
+            Ok(usage) => match usage["bucketsUsageInfo"][bucket.name()]["objectsCount"].as_u64() {
+                Some(keys) => {
+                    let time = format_time(usage["lastUpdate"].as_str().unwrap_or_default());
+                    HiddenKeys::Counted { keys, time }
+                }
+                None => HiddenKeys::Uncounted("it has not counted the keys yet".to_owned()),
+            },
+            Err(reason) => HiddenKeys::Uncounted(reason.clone()),
+        };
     }
 }
 
@@ -431,8 +448,8 @@ mod tests {
     use super::*;
     use crate::transfer::plan::policy::finish_policy;
 
-    fn bucket_named(name: &str) -> InventoryBucket {
-        InventoryBucket { aliases: vec![name.to_owned()], ..InventoryBucket::default() }
+    fn bucket_named(name: &str) -> SourceBucket {
+        SourceBucket { aliases: vec![name.to_owned()], ..SourceBucket::default() }
     }
 
     #[test]
@@ -488,8 +505,7 @@ mod tests {
         for (key, lists_metadata) in [("root", true), ("full", true), ("limited", false)] {
             let keys =
                 ["full", "limited"].map(|id| InventoryKey { id: id.into(), ..Default::default() });
-            let bucket =
-                InventoryBucket { grants: vec![Grant::full("full")], ..bucket_named("app") };
+            let bucket = SourceBucket { grants: vec![Grant::full("full")], ..bucket_named("app") };
             let mut inventory =
                 Inventory { keys: keys.into(), buckets: vec![bucket], ..Default::default() };
             enable_metadata_listings(&mut inventory, key);

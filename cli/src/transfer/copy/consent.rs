@@ -6,7 +6,11 @@ use std::collections::BTreeMap;
 use super::worker::KeyWorker;
 use crate::transfer::{
     model::{attributes::Attributes, version::VersionInfo},
-    plan::{review::gives_access_by_acl, versions::VersionMatch},
+    plan::{
+        decision::{Step, Verdict},
+        review::gives_access_by_acl,
+        versions::VersionMatch,
+    },
 };
 
 /// Makes each version of the source private, unless its copy in the target has the same ACL
@@ -111,7 +115,7 @@ fn admit_tags(worker: &mut KeyWorker<'_>, key: &str) -> bool {
     if !worker.pair.access_review.lacks_consent {
         return true;
     }
-    if worker.options.objects_only {
+    if matches!(worker.pair.verdicts.decide(Step::GiveAccess), Verdict::Never(_)) {
         let reason = "without the tags that give access, which only a restore with --allow-access \
                       instead of --objects-only adds";
         worker.record_difference(reason, key);

@@ -36,7 +36,10 @@ fn is_later_copy(original: &ListedVersion, copy: &ListedVersion) -> bool {
 /// tags, locks and ACLs, because these can change without a new ETag or time.
 pub fn is_equal_in_listings(worker: &KeyWorker<'_>, listed: &KeyVersions) -> bool {
     let ([source], [target]) = (&listed.source[..], &listed.target[..]) else { return false };
+    let has_type =
+        || target.record.as_ref().is_some_and(|it| it.headers.contains_key("content-type"));
     worker.mode != SyncMode::Verify
+        && (!worker.pair.source_features.serves_untyped || has_type())
         && !worker.pair.source_features.has_attributes
         && (source.size, &source.etag) == (target.size, &target.etag)
         && is_later_copy(source, target)

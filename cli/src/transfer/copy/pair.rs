@@ -4,7 +4,7 @@ use crate::{
     client::{S3Bucket, S3Store},
     transfer::{
         model::{exclusion::BucketName, source::ObjectSource, version::ObjectFeatures},
-        plan::{review::AccessReview, settings::TargetFeatures},
+        plan::{decision::Verdicts, review::AccessReview, settings::TargetFeatures},
     },
 };
 
@@ -32,8 +32,7 @@ pub struct BucketPair {
     pub is_unfinished: bool,
     /// Whether the cluster has an encryption key for SSE-S3.
     pub can_encrypt: bool,
-    /// For an import: whether clients may have written to the cluster's bucket.
-    pub has_client_writes: bool,
+    pub verdicts: Verdicts,
     /// How public the transfer may make the objects.
     pub access_review: AccessReview,
 }

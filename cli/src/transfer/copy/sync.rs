@@ -26,7 +26,8 @@ use crate::transfer::{
         version::{KeyVersions, ListedVersion, VersionInfo},
     },
     plan::{
-        attributes::{AttributePlan, AttributeUpdate, plan_updates},
+        attributes::{AttributePlan, plan_updates},
+        decision::Step,
         versions::{Conflict, VersionMatch, find_conflict, match_versions},
     },
     read::error::CopyError,
@@ -34,6 +35,8 @@ use crate::transfer::{
 
 /// How often the work on a key begins anew because the source has changed it meanwhile.
 const SOURCE_CHANGES_MAX: u32 = 5;
+
+const WITHOUT_OLDER_VERSIONS: &str = "without older versions, because versioning is not enabled";
 
 /// Handles one key, whose versions in both listings are given.
 pub async fn sync_key(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Result<(), CopyError> {
@@ -99,8 +102,18 @@ async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Result<()
     let mut found = match_versions(&source, &target);
     let missing = &source[found.first_missing..];
     let needs_versioning = missing.len() > 1 || missing.iter().any(|it| it.listed.is_marker);
-    if needs_versioning && !worker.pair.target_features.keeps_versions {
-        worker.record_difference("without older versions, because versioning is not enabled", key);
+    let features = worker.pair.target_features;
+    let is_suspended_deletion = features.suspends_versioning
+        && worker.pair.source.as_store().is_some()
+        && missing.last().is_some_and(|current| current.listed.is_marker);
+    if is_suspended_deletion {
+        if missing.len() > 1 {
+            worker.record_difference(WITHOUT_OLDER_VERSIONS, key);
+            source.drain(found.first_missing..source.len() - 1);
+            found = match_versions(&source, &target);
+        }
+    } else if needs_versioning && !features.keeps_versions {
+        worker.record_difference(WITHOUT_OLDER_VERSIONS, key);
         let current = source.pop().filter(|current| !current.listed.is_marker);
         source = Vec::from_iter(current);
         found = match_versions(&source, &target);
@@ -116,12 +129,45 @@ async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Result<()
         sync_copy(worker, key, &source[*original], &target[*copy]).await?;
     }
 
+    // With suspended versioning, a new delete marker destroys the version `null`.
+    let is_null = |version: &VersionInfo| {
+        !version.listed.is_marker && version.listed.id.as_deref() == Some("null")
+    };
+    let adds_marker = is_suspended_deletion && found.first_missing < source.len();
+    let destroyed = if adds_marker { target.iter().position(is_null) } else { None };
+    if adds_marker && !admit_suspended_deletion(worker, key, &target, destroyed) {
+        return Ok(());
+    }
     if admit_missing_versions(worker, key, &source, &target, &found) {
         let missing = source.split_off(found.first_missing);
+        found.extra.retain(|position| Some(*position) != destroyed);
         count_extra_versions(worker, key, &found, &target, !missing.is_empty());
         append_versions(worker, key, missing, &target).await?;
+        if destroyed.is_some() {
+            worker.record_finding(|tally| tally.deleted.add(key));
+        }
     }
     Ok(())
+}
+
+/// Returns whether an import may add a delete marker while versioning is suspended. `destroyed` is
+/// the position of the version that this destroys. If not, the tally gets the reason.
+fn admit_suspended_deletion(
+    worker: &mut KeyWorker<'_>,
+    key: &str,
+    target: &[VersionInfo],
+    destroyed: Option<usize>,
+) -> bool {
+    let mut affected = target.last().into_iter().chain(destroyed.map(|position| &target[position]));
+    if affected.any(|version| !version.listed.is_marker && version.origin.is_none()) {
+        worker.record_difference("deleted at the source, but a client has written it", key);
+        false
+    } else if destroyed.is_some() && !worker.pair.verdicts.allows(Step::Delete) {
+        worker.count_orphan(key);
+        false
+    } else {
+        true
+    }
 }
 
 /// If `source` is the file of an ordinary folder, finds out whether the current version of the
@@ -160,7 +206,7 @@ fn admit_missing_versions(
     }
     let conflict = find_conflict(source, target, found, worker.pair.is_unfinished);
     if let Some(conflict) = conflict
-        && !worker.options.overwrite
+        && !worker.pair.verdicts.allows(Step::ReplaceClientObject)
     {
         match conflict {
             Conflict::NewerInCluster => worker.record_finding(|tally| tally.newer.add(key)),
@@ -172,10 +218,16 @@ fn admit_missing_versions(
         return false;
     }
     let missing = &source[found.first_missing..];
+    if !missing.is_empty() && !worker.pair.verdicts.allows(Step::CopyObject) {
+        for _ in missing {
+            worker.record_finding(|tally| tally.withheld_copies.add(key));
+        }
+        return false;
+    }
     let review = &worker.pair.access_review;
     let present = find_present_attributes(target);
     if missing.iter().any(|version| review.withholds_version(key, version, &present)) {
-        if worker.options.objects_only || review.is_limit_final {
+        if review.is_limit_final {
             worker.record_difference("not copied, because it would become public; see --to", key);
         } else {
             worker.record_finding(|tally| tally.withheld_objects.add(key));
@@ -272,16 +324,16 @@ fn count_extra_versions(
         }
         // If an earlier import has written this version, the source has deleted it since.
         if target[position].origin.is_some() && pair.source.as_store().is_some() {
-            worker.record_finding(|tally| tally.orphaned.add(key));
+            worker.count_orphan(key);
         } else {
             worker.record_finding(|tally| tally.added.add(key));
         }
     }
 }
 
-/// The attributes that a restore gives to a copy that the cluster has already. The tally gets the
+/// The attributes that an existing copy gets from a source that shows the past. The tally gets the
 /// reason if they are not the wanted ones.
-fn choose_restored_attributes<'a>(
+fn choose_past_attributes<'a>(
     worker: &mut KeyWorker<'_>,
     key: &str,
     ConsentedAttributes { wanted, granted }: &'a ConsentedAttributes,
@@ -292,29 +344,11 @@ fn choose_restored_attributes<'a>(
     // corrected even without `--overwrite`. The exception is a copy with an ACL that the restore
     // has not given it, because the owner must have changed that copy since.
     let is_half_restored = worker.pair.is_unfinished && wanted.acl == granted.acl;
-    if worker.options.overwrite || is_half_restored || wanted == granted {
+    if worker.pair.verdicts.allows(Step::AddAttribute) || is_half_restored || wanted == granted {
         return wanted;
     }
-    // A backup shows the past, so the attributes in the cluster are the later decision.
     worker.record_difference("with other tags, locks or ACL in the cluster; see --overwrite", key);
     granted
-}
-
-/// The updates of an import for a copy with the `present` attributes. The access that has consent
-/// comes last, so that the tags that limit it are in place.
-fn plan_imported_updates(
-    ConsentedAttributes { wanted, granted }: &ConsentedAttributes,
-    present: &Attributes,
-    overwrites: bool,
-) -> AttributePlan {
-    let mut plan = plan_updates(wanted, granted, overwrites);
-    for update in plan_updates(granted, present, true).updates {
-        let is_same = |planned: &AttributeUpdate| planned.parameter == update.parameter;
-        if !plan.updates.iter().any(is_same) {
-            plan.updates.push(update);
-        }
-    }
-    plan
 }
 
 /// Handles a version that the cluster has already: updates the tags, the lock and the ACL of its
@@ -328,25 +362,20 @@ async fn sync_copy(
     let pair = worker.pair;
     let mut plan = AttributePlan::default();
     let mut is_as_source = true;
-    let is_restore = source.is_from_backup();
-    if is_restore || (pair.source_features.has_attributes && !source.lacks_attributes) {
-        let present = &copy.attributes;
-        let consented = if is_restore || pair.has_client_writes {
-            limit_existing_copy(worker, key, &source.attributes, present)
-        } else {
-            ConsentedAttributes { wanted: source.attributes.clone(), granted: present.clone() }
-        };
-        if is_restore {
-            let chosen = choose_restored_attributes(worker, key, &consented);
-            is_as_source = *chosen == source.attributes;
-            plan = plan_updates(chosen, present, true);
-            if consented.granted != *present {
-                count_public_version(worker, key, chosen);
-            }
-        } else {
-            is_as_source = consented.wanted == source.attributes;
-            plan = plan_imported_updates(&consented, present, worker.options.overwrite);
+    let present = &copy.attributes;
+    let has_attributes = source.is_from_backup()
+        || (pair.source_features.has_attributes && !source.lacks_attributes);
+    if has_attributes && pair.verdicts.guards(Step::AddAttribute) {
+        let consented = limit_existing_copy(worker, key, &source.attributes, present);
+        let chosen = choose_past_attributes(worker, key, &consented);
+        is_as_source = *chosen == source.attributes;
+        plan = plan_updates(chosen, present, true);
+        if consented.granted != *present {
+            count_public_version(worker, key, chosen);
         }
+    } else if has_attributes {
+        plan =
+            plan_updates(&source.attributes, present, pair.verdicts.allows(Step::RemoveAttribute));
     }
     if plan.stays_different {
         let reason = "with more tags or locks in the cluster, or another ACL; see --overwrite";

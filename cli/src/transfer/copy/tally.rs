@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt};
 
 use mews_base::plural::format_count;
 
-use crate::transfer::model::notes::Notes;
+use crate::transfer::{model::notes::Notes, plan::decision::Reason};
 
 const SAMPLE_KEYS_MAX: usize = 10;
 const LISTED_FAILURES_MAX: usize = 1000;
@@ -79,6 +79,10 @@ pub struct Tally {
     pub added: KeySample,
     /// The objects that an earlier import has copied, and that the source has deleted since.
     pub orphaned: KeySample,
+    /// Why not even `--delete` removes these.
+    pub deletion_bar: Option<Reason>,
+    /// The objects that an import does not copy, because clients write to the cluster.
+    pub withheld_copies: KeySample,
     /// The objects that `mews import --delete` removes.
     pub deleted: KeySample,
     /// Copies whose ETag differs from that of the source.
@@ -136,7 +140,18 @@ impl Tally {
             notes.report_omission(format!(
                 "deleted at the source, only in the cluster, not deleted: {objects}"
             ));
-            notes.hint("--delete removes the keys of which the source has no version left");
+            notes.hint(match self.deletion_bar {
+                Some(reason) => {
+                    format!("the import deletes nothing, because {}", reason.describe())
+                }
+                None => "--delete removes the keys of which the source has no version left".into(),
+            });
+        }
+        if self.withheld_copies.count > 0 {
+            let objects = &self.withheld_copies;
+            notes.report_omission(format!(
+                "missing in the cluster, and copied only with --after-cutover: {objects}"
+            ));
         }
         if self.added.count > 0 {
             notes.hint(format!("only in the cluster, not deleted: {}", self.added));

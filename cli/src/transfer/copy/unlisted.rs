@@ -9,7 +9,10 @@ use crate::{
     client::S3Request,
     transfer::{
         model::version::{KeyVersions, ListedVersion, VersionInfo},
-        plan::deletion::{is_locked, select_deletions},
+        plan::{
+            decision::Step,
+            deletion::{is_locked, select_deletions},
+        },
         read::{error::CopyError, inspect::select_version, records::may_be_from_client},
     },
 };
@@ -28,7 +31,7 @@ enum Verdict {
 async fn judge_key(worker: &mut KeyWorker<'_>, listed: &KeyVersions) -> Result<Verdict, CopyError> {
     let key = &listed.key;
     // A deletion must know all versions, as they are now. The listing may be hours old.
-    let versions = match worker.options.delete {
+    let versions = match worker.pair.verdicts.allows(Step::Delete) {
         true => worker.copier.look_up_target(key, true).await?,
         false => listed.target.clone(),
     };
@@ -62,7 +65,7 @@ pub async fn count_unlisted_key(
     match judge_key(worker, listed).await? {
         Verdict::Settled => {}
         Verdict::Unconfirmed(reason) => worker.record_difference(reason, key),
-        Verdict::Deleted(versions) if worker.options.delete => {
+        Verdict::Deleted(versions) if worker.pair.verdicts.allows(Step::Delete) => {
             count_deletions(worker, key, &versions)
         }
         Verdict::Deleted(_) | Verdict::Foreign => return Ok(false),
@@ -78,7 +81,7 @@ fn count_deletions(worker: &mut KeyWorker<'_>, key: &str, versions: &[VersionInf
         } else {
             // The deletions precede the copy. If the copy still finds this version, its deletion
             // has failed, or was not in the preview.
-            worker.record_finding(|tally| tally.orphaned.add(key));
+            worker.count_orphan(key);
         }
     }
     let has_lock = versions.iter().any(is_locked);

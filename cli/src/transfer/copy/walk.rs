@@ -24,7 +24,7 @@ use super::{
 use crate::{
     client::{S3Bucket, S3Connection, S3Request},
     transfer::{
-        model::{census::Census, options::TransferOptions, version::KeyVersions},
+        model::{options::TransferOptions, version::KeyVersions},
         read::{
             comparison::{Comparison, ListingError},
             error::CopyError,
@@ -61,8 +61,9 @@ pub struct BucketDiff {
     pub tally: Tally,
     /// After a preview: all keys that need work or a note. `None` if that list would be incomplete.
     pub pending: Option<Vec<KeyVersions>>,
-    /// `None` unless the walk has listed both sides to their ends.
-    pub census: Option<Census>,
+    /// The number of keys in the source's listing, also of excluded ones and of those that have
+    /// only delete markers. `None` unless the walk has listed both sides to their ends.
+    pub source_keys: Option<u64>,
     pub end: WalkEnd,
 }
 
@@ -80,7 +81,7 @@ pub struct BucketWalk<'a> {
 struct WalkState {
     tally: RefCell<Tally>,
     pending: RefCell<Option<Vec<KeyVersions>>>,
-    census: Cell<Option<Census>>,
+    source_keys: Cell<Option<u64>>,
     /// Anything but `Complete` stops all workers.
     end: Cell<WalkEnd>,
 }
@@ -98,7 +99,7 @@ impl BucketWalk<'_> {
         let mut diff = BucketDiff {
             tally: state.tally.into_inner(),
             pending: state.pending.into_inner(),
-            census: state.census.take(),
+            source_keys: state.source_keys.get(),
             end: state.end.get(),
         };
         if listed.is_err() || diff.end != WalkEnd::Complete {
@@ -161,15 +162,17 @@ impl BucketWalk<'_> {
         let mut comparison =
             Comparison::new(source, records.as_ref(), *lists_versions, lists_metadata)
                 .map_err(ListingError::Source)?;
+        let mut source_keys = 0;
         loop {
             let next = match &mut keys {
                 Some(keys) => keys.next(),
                 None => comparison.next_key_versions().await?,
             };
             let Some(listed) = next else {
-                state.census.set(keys.is_none().then(|| comparison.into_census()));
+                state.source_keys.set(keys.is_none().then_some(source_keys));
                 return Ok(());
             };
+            source_keys += u64::from(!listed.source.is_empty());
             if self.options.exclude.excludes_key(pattern_names, &listed.key) {
                 state.tally.borrow_mut().excluded += listed.source.len() as u64;
             } else if sender.send(listed).await.is_err() {
@@ -264,21 +267,6 @@ impl BucketWalk<'_> {
                 probe_bucket(target).await.map_err(|reason| (WalkEnd::StoreDown, reason))
             }
             None => Ok(()),
-        }
-    }
-}
-
-/// Lists both sides only for their census, without a request for any object.
-pub fn take_census(pair: &BucketPair) -> Result<Census, String> {
-    let BucketPair { source, records, lists_versions, .. } = pair;
-    let mut comparison = Comparison::new(source, records.as_ref(), *lists_versions, false)?;
-    loop {
-        match smol::block_on(comparison.next_key_versions()) {
-            Ok(Some(_)) => {}
-            Ok(None) => return Ok(comparison.into_census()),
-            Err(ListingError::Source(reason) | ListingError::Cluster(reason)) => {
-                return Err(reason);
-            }
         }
     }
 }

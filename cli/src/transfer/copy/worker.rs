@@ -7,7 +7,10 @@ use super::{
     pair::{BucketPair, SyncMode},
     tally::Tally,
 };
-use crate::transfer::model::{options::TransferOptions, version::ListedVersion};
+use crate::transfer::{
+    model::{options::TransferOptions, version::ListedVersion},
+    plan::decision::{Step, Verdict},
+};
 
 pub struct KeyWorker<'a> {
     pub pair: &'a BucketPair,
@@ -37,6 +40,17 @@ impl KeyWorker<'_> {
     /// left out, or be copied without some property. Either makes the exit code 1.
     pub fn record_difference(&mut self, reason: impl Into<String>, key: &str) {
         self.record_finding(|tally| tally.report_omission(reason, key));
+    }
+
+    /// Counts a copy that stays, although the source has deleted its original.
+    pub fn count_orphan(&mut self, key: &str) {
+        let verdict = self.pair.verdicts.decide(Step::Delete);
+        self.record_finding(|tally| {
+            tally.orphaned.add(key);
+            if let Verdict::Never(reason) = verdict {
+                tally.deletion_bar = Some(reason);
+            }
+        });
     }
 
     /// Counts a version that is equal on both sides.

@@ -55,7 +55,7 @@ impl Grant {
 
     /// The permissions for the whole bucket, with the prefix `None`, and then those for each
     /// prefix.
-    fn list_scopes(&self) -> impl Iterator<Item = (Option<&str>, Permissions)> {
+    pub fn list_scopes(&self) -> impl Iterator<Item = (Option<&str>, Permissions)> {
         let prefixes = self.prefixes.iter();
         let prefixes = prefixes.map(|(prefix, permissions)| (Some(&**prefix), *permissions));
         [(None, self.permissions)].into_iter().chain(prefixes)

@@ -1,19 +1,18 @@
-//! An *inventory* describes the access keys and buckets of a store, without the objects.
+//! An *inventory* describes the access keys and buckets of a transfer's source, without the
+//! objects.
 //!
-//! A transfer has two: one of the source, which is another store, a backup or an ordinary folder,
-//! and one of the cluster. Each kind of source builds its inventory, so the plan needs to know none
-//! of them.
+//! The source is another store, a backup or an ordinary folder. Each kind of source builds its
+//! inventory, so the plan needs to know none of them. An inventory has only facts, and no decision.
 
 use std::rc::Rc;
 
 use mews_admin_api::api::BucketCreator;
-use mews_domain::bucket::readers::Readers;
 use mews_s3::bucket::document::normalize_setting;
 use serde_json::Value;
 
 use super::{
     access::AccessSettings,
-    census::KeyCount,
+    census::HiddenKeys,
     exclusion::BucketName,
     grant::{Grant, Permissions},
     notes::Notes,
@@ -57,7 +56,12 @@ impl Purpose {
 #[derive(Default)]
 pub struct Inventory {
     pub keys: Vec<InventoryKey>,
-    pub buckets: Vec<InventoryBucket>,
+    pub buckets: Vec<SourceBucket>,
+    /// For an import: the buckets that are not selected, or cannot be read. Only their names and
+    /// IDs are known.
+    pub other_buckets: Vec<SourceBucket>,
+    /// For an import: the URL of the source's S3 API.
+    pub address: String,
     /// Whether the inventory has all access keys, permissions and quotas. The S3 API alone shows
     /// none of them, and what is merely unknown must not be revoked in the cluster.
     pub is_complete: bool,
@@ -65,12 +69,6 @@ pub struct Inventory {
     /// Set if objects are copied from a backup. Only such a restore marks its buckets.
     pub scope: Option<RestoreScope>,
     pub notes: Notes,
-}
-
-impl Inventory {
-    pub fn find_key(&self, id: &str) -> Option<&InventoryKey> {
-        self.keys.iter().find(|key| key.id == id)
-    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -103,38 +101,16 @@ pub struct KeyStatement {
     pub statement: Value,
 }
 
-/// How much a transfer may change about a bucket of the cluster. An import always has `Compare`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Treatment {
-    /// The bucket may be in use. Its settings and permissions are compared, but a change that could
-    /// undo somebody's decision needs `--overwrite`.
-    #[default]
-    Compare,
-    /// The bucket only gets objects. Its settings and permissions are not even compared.
-    ObjectsOnly,
-    /// The restore creates the bucket, or finds it unused. Nobody can have decided anything about
-    /// it, so it gets all settings of the backup. Its access still needs consent.
-    Create,
-    /// An interrupted restore has created the bucket, and has written its first settings, which the
-    /// owner may have changed since. The bucket gets its remaining objects, and the settings that
-    /// must be written after the objects.
-    Finish,
-}
-
-impl Treatment {
-    /// Whether the bucket is the work of this restore, or of an interrupted one.
-    pub fn is_unfinished(self) -> bool {
-        matches!(self, Self::Create | Self::Finish)
-    }
-}
-
 #[derive(Clone, Default)]
-pub struct InventoryBucket {
+pub struct SourceBucket {
     /// The ID in the Admin API. Empty if the source has no such IDs.
     pub id: String,
+    /// For an import: identifies the bucket among those of all stores, if its store can.
+    pub origin_id: Option<String>,
     /// The global aliases: the names by which all keys know the bucket.
     pub aliases: Vec<String>,
-    /// The names that the bucket had in the backup, if `--to` has replaced them.
+    /// The names that the bucket had in the backup, if `--to` has replaced them, or those of an
+    /// import's source, if the cluster has given some to other buckets.
     pub former_names: Vec<BucketName>,
     pub grants: Vec<Grant>,
     /// Access that is finer than the permissions to read, write and own. It becomes the bucket's
@@ -161,28 +137,15 @@ pub struct InventoryBucket {
     pub features: ObjectFeatures,
     /// The number of objects, if the store tells it.
     pub objects: Option<u64>,
-    /// A count that does not come from the store's listing, and so can show gaps in it.
-    pub key_count: Option<KeyCount>,
+    pub hidden_keys: HiddenKeys,
     /// Where to read the objects. `None` if no access key may read them.
     pub object_source: Option<ObjectSource>,
     /// Whether the access key in `object_source` owns the bucket, and so may read its settings.
     pub has_owner_access: bool,
-    pub treatment: Treatment,
-    /// Whether an import leaves the bucket out, because `--delete` is unsafe there.
-    pub is_refused: bool,
-    /// For an import: whether clients may have written to the cluster's bucket. The source then
-    /// shows the past, like a backup, and may have access that the owner has withdrawn since.
-    pub has_client_writes: bool,
-    /// How public the objects were in the backup; a restore must not make them more public. `None`
-    /// for no limit.
-    pub former_readers: Option<Readers>,
-    /// Whether even the user's consent does not lift that limit, because the backup may have
-    /// objects that the owner deleted before publishing the bucket.
-    pub is_limit_final: bool,
     pub notes: Notes,
 }
 
-impl InventoryBucket {
+impl SourceBucket {
     /// The name in messages and plans: a global alias, or else `KEY:LOCAL_ALIAS`, or else the ID.
     pub fn name(&self) -> String {
         let local = self.grants.iter().flat_map(|grant| {
@@ -211,26 +174,25 @@ impl InventoryBucket {
         names
     }
 
-    /// A valid bucket name that is made of the ID. An import addresses a bucket without a global
+    /// A valid bucket name that is made of an ID. An import addresses a bucket without a global
     /// alias by this name.
-    pub fn name_by_id(&self) -> String {
-        self.id.chars().take(40).collect()
+    pub fn name_by_id(id: &str) -> String {
+        id.chars().take(40).collect()
     }
 
     /// The names by which the bucket's policy may refer to the bucket when the import writes it.
     pub fn list_policy_names(&self) -> Vec<String> {
-        if self.aliases.is_empty() { vec![self.name_by_id()] } else { self.aliases.clone() }
+        if self.aliases.is_empty() {
+            vec![Self::name_by_id(&self.id)]
+        } else {
+            self.aliases.clone()
+        }
     }
 
     /// Whether the objects come from a backup or an ordinary folder, so that the command is a
     /// restore.
     pub fn is_from_files(&self) -> bool {
         matches!(self.object_source, Some(ObjectSource::Files(_)))
-    }
-
-    /// Whether further access to the cluster's bucket needs the user's consent.
-    pub fn needs_consent(&self) -> bool {
-        self.is_from_files() || self.has_client_writes
     }
 
     /// The maximum number of bytes, and of objects.

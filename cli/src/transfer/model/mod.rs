@@ -4,6 +4,7 @@
 pub mod access;
 pub mod attributes;
 pub mod census;
+pub mod cluster;
 pub mod exclusion;
 pub mod glob;
 pub mod grant;
@@ -11,6 +12,7 @@ pub mod inventory;
 pub mod notes;
 pub mod options;
 pub mod parsed;
+pub mod placement;
 pub mod scope;
 pub mod setting;
 pub mod source;

@@ -30,6 +30,13 @@ impl Notes {
         push_once(&mut self.hints, text.into());
     }
 
+    /// Adds all notes of `other`.
+    pub fn extend(&mut self, other: &Self) {
+        self.omissions.extend_from_slice(&other.omissions);
+        self.hints.extend_from_slice(&other.hints);
+        self.withheld.extend_from_slice(&other.withheld);
+    }
+
     /// Adds all notes of `other`, each with a prefix that names its subject, as in
     /// `bucket photos: …`.
     pub fn append(&mut self, subject: impl fmt::Display, other: &Self) {

@@ -4,13 +4,13 @@ use std::rc::Rc;
 
 use super::{
     exclusion::{BucketName, Exclusions},
-    inventory::InventoryBucket,
+    inventory::SourceBucket,
 };
 use crate::failure::Failure;
 
 /// Whether a transfer may let an access key or the public do more than the cluster allows now.
-/// Neither `--yes` nor `--overwrite` is such a consent. An import needs it only for a bucket that
-/// clients have written to.
+/// Neither `--yes` nor `--overwrite` is such a consent. An import needs it only after the cutover,
+/// and for access that it has given before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AccessConsent {
     /// All further access is withheld, and reported.
@@ -21,6 +21,18 @@ pub enum AccessConsent {
     Implied,
     /// The user has passed `--allow-access`, or has agreed at a terminal.
     Given,
+}
+
+/// The options that let a transfer take further steps. Only `plan::decision` reads them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Flags {
+    /// Let the source win wherever the cluster differs.
+    pub overwrite: bool,
+    /// For an import: delete the copies of objects that the source no longer has.
+    pub delete: bool,
+    /// For an import: copy although clients write to the cluster.
+    pub after_cutover: bool,
+    pub consent: AccessConsent,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -37,13 +49,7 @@ pub struct TransferOptions {
     pub diff: bool,
     /// Only compare both sides, including the content of each object.
     pub verify: bool,
-    /// Let the source win wherever the cluster differs.
-    pub overwrite: bool,
-    /// For an import: delete the copies of objects that the source no longer has.
-    pub delete: bool,
-    pub consent: AccessConsent,
-    /// For a restore: limit `overwrite` to objects, so that it replaces no setting.
-    pub objects_only: bool,
+    pub flags: Flags,
     /// No flag, but a part of `mews fix`: copy only the keys of which the cluster has no version at
     /// all, and name each key that is missing or differs.
     pub only_missing: bool,
@@ -68,7 +74,7 @@ impl TransferOptions {
     }
 
     /// Whether a bucket is selected by one of its names, and excluded by none of them.
-    pub fn selects_bucket(&self, bucket: &InventoryBucket) -> bool {
+    pub fn selects_bucket(&self, bucket: &SourceBucket) -> bool {
         bucket.list_names().iter().any(|name| self.is_wanted(name))
             && !self.exclude.excludes_bucket(&bucket.name(), &bucket.list_pattern_names())
     }

@@ -41,6 +41,9 @@ pub struct ObjectFeatures {
     /// Whether no object may gain an ACL, as with `mews restore --objects-only`. An object in the
     /// cluster may still lose an ACL that it did not have in the backup.
     pub gives_no_acls: bool,
+    /// Whether a website of the source sends an object without a type as it is, so that browsers
+    /// guess the type.
+    pub serves_untyped: bool,
     /// Whether the copies get no retention and no legal hold, as with `mews restore --to`.
     pub drops_locks: bool,
 }

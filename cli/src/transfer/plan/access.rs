@@ -1,16 +1,16 @@
-//! Reviews the plan of a restore, so that nobody gets more access without the user's consent.
+//! Reviews a plan, so that nobody gets more access without the user's consent.
 //!
-//! A backup shows the past. Since then, the owner may have locked a key out, or made a bucket
-//! private, and a deleted bucket has left no trace of that. So without consent, these rules hold:
+//! A backup shows the past, and so does the source of an import after the cutover. Since then, the
+//! owner may have locked a key out, or made a bucket private, and a deleted bucket has left no
+//! trace of that. So without consent, these rules hold:
 //!
 //! * No access key and no bucket, new or in use, gets a permission or public access, and no object
 //!   gets a public ACL, or a tag that gives access.
-//! * No object becomes more public than it was in the backup.
+//! * No restored object becomes more public than it was in the backup.
 //!
-//! After the cutover, the source of an import shows the past, too. So the first rule also holds for
-//! each bucket that clients have written to.
+//! Before the cutover, an import needs consent only for access that it has given before.
 //!
-//! The review also finds all that becomes public, for the preview.
+//! The review also finds all that a restore makes public, for the preview.
 
 use std::collections::BTreeMap;
 
@@ -18,72 +18,56 @@ use mews_base::date;
 use mews_domain::bucket::readers::Way;
 
 use super::{
-    list::TransferPlan,
+    decision::{Step, Verdict},
+    origin::GivenAccess,
     review::{AccessReview, TagRules},
     settings::plan_settings,
+    transfer_plan::{BucketPlan, TransferPlan},
 };
 use crate::{
     admin::change::{Change, Dialect, KeyAccess},
     transfer::model::{
         access::{AccessGuard, AccessSettings},
+        cluster::{ClusterBucket, ClusterInventory},
         grant::{Grant, Permissions, subtract_grant},
-        inventory::{Inventory, InventoryBucket, InventoryKey, Treatment},
-        options::AccessConsent,
-        setting::SettingKind,
+        inventory::{Inventory, InventoryKey, SourceBucket},
+        placement::Treatment,
+        setting::{Setting, SettingKind},
     },
 };
 
-/// Without consent, takes each change that gives access out of the plan. Returns the limits for the
-/// objects of each bucket in `source`. `target`, the cluster, must have the settings of the
-/// receiving buckets.
+/// Takes each change out of the plan that gives access without the consent that it needs, and adds
+/// the limits for the objects of each bucket.
 pub fn review_plan(
-    plan: &mut TransferPlan,
+    mut plan: TransferPlan,
     source: &Inventory,
-    target: &Inventory,
-) -> Vec<AccessReview> {
-    let existing = plan.destinations.iter().map(|destination| destination.find_bucket(target));
-    let pairs: Vec<_> = source.buckets.iter().zip(existing).collect();
+    target: &ClusterInventory,
+) -> TransferPlan {
     let mut cluster = PresentAccess { keys: &target.keys, buckets: BTreeMap::new() };
-    for (bucket, existing) in pairs.iter().filter(|it| it.0.treatment != Treatment::Create) {
-        cluster.buckets.extend(existing.map(|existing| (bucket.name(), existing)));
-    }
-    if plan.consent == AccessConsent::Missing {
-        for change in plan.changes.extract_if(.., |change| gives_access(change, &cluster)) {
-            plan.notes.withhold_access(describe_access(change, &target.keys));
+    let mut rules = BTreeMap::new();
+    for (bucket, BucketPlan { placement, verdicts, .. }) in source.buckets.iter().zip(&plan.buckets)
+    {
+        let existing = placement.destination.find_bucket(target);
+        if placement.treatment != Treatment::Create {
+            cluster.buckets.extend(existing.map(|existing| (bucket.name(), existing)));
         }
+        rules.insert(bucket.name(), (*verdicts, GivenAccess::collect(existing)));
     }
-    pairs.into_iter().map(|(bucket, existing)| review_bucket(plan, bucket, existing)).collect()
-}
-
-/// Like [`review_plan`], but for an import, and so only for the buckets that clients have written
-/// to.
-pub fn review_import(
-    plan: &mut TransferPlan,
-    source: &Inventory,
-    target: &Inventory,
-) -> Vec<AccessReview> {
-    let lacks_consent = plan.consent == AccessConsent::Missing;
-    let mut cluster = PresentAccess { keys: &target.keys, buckets: BTreeMap::new() };
-    let existing = plan.destinations.iter().map(|destination| destination.find_bucket(target));
-    let pairs: Vec<_> = source.buckets.iter().zip(existing).collect();
-    for (bucket, existing) in pairs.iter().filter(|it| lacks_consent && it.0.has_client_writes) {
-        cluster.buckets.extend(existing.map(|existing| (bucket.name(), existing)));
-    }
+    let rule_of_keys = (plan.verdicts, GivenAccess::collect(cluster.buckets.values().copied()));
     let is_withheld = |change: &mut Change| {
-        change.find_bucket().is_some_and(|name| cluster.buckets.contains_key(name))
-            && gives_access(change, &cluster)
+        let (verdicts, given) =
+            change.find_bucket().and_then(|name| rules.get(name)).unwrap_or(&rule_of_keys);
+        let step = if given.includes(change) { Step::GiveAccessAgain } else { Step::GiveAccess };
+        !verdicts.allows(step) && gives_access(change, &cluster)
     };
     for change in plan.changes.extract_if(.., is_withheld) {
         plan.notes.withhold_access(describe_access(change, &target.keys));
     }
-    let review = |(bucket, existing): (&InventoryBucket, _)| {
-        if !bucket.has_client_writes {
-            return AccessReview::default();
-        }
-        let tag_rules = TagRules::find(&predict_access(plan, bucket, existing));
-        AccessReview { tag_rules, lacks_consent, ..AccessReview::default() }
-    };
-    pairs.into_iter().map(review).collect()
+    for (bucket, bucket_plan) in source.buckets.iter().zip(&mut plan.buckets) {
+        let existing = bucket_plan.placement.destination.find_bucket(target);
+        bucket_plan.review = review_bucket(&plan.changes, bucket, bucket_plan, existing);
+    }
+    plan
 }
 
 /// Describes a withheld change. A permission gets the name of its access key, because the owner
@@ -101,7 +85,7 @@ fn describe_access(mut change: Change, keys: &[InventoryKey]) -> String {
 struct PresentAccess<'a> {
     keys: &'a [InventoryKey],
     /// The buckets in use, by the names that they have in the plan.
-    buckets: BTreeMap<String, &'a InventoryBucket>,
+    buckets: BTreeMap<String, &'a ClusterBucket>,
 }
 
 /// Whether a change lets an access key or the public do more than the `cluster` allows now.
@@ -113,7 +97,7 @@ fn gives_access(change: &Change, cluster: &PresentAccess<'_>) -> bool {
             !subtract_grant(&to_grant(access), present).is_empty()
         }
         Change::Public { bucket, prefixes } => {
-            let present = find_bucket(bucket).map_or_default(InventoryBucket::find_access);
+            let present = find_bucket(bucket).map_or_default(ClusterBucket::find_access);
             let wanted = AccessSettings::new(&[], prefixes.as_deref());
             AccessGuard::new(present).gives_access(SettingKind::PublicRead, &wanted)
         }
@@ -160,43 +144,54 @@ fn ends_later(one: Option<&str>, other: Option<&str>) -> bool {
 
 /// The limits for the objects of `bucket`, which goes into the cluster's bucket `existing`.
 fn review_bucket(
-    plan: &TransferPlan,
-    bucket: &InventoryBucket,
-    existing: Option<&InventoryBucket>,
+    changes: &[Change],
+    bucket: &SourceBucket,
+    plan: &BucketPlan,
+    existing: Option<&ClusterBucket>,
 ) -> AccessReview {
-    let present = existing.map_or_default(InventoryBucket::find_access).find_readers();
-    let settings = predict_access(plan, bucket, existing);
-    let outcome = settings.find_readers();
-    AccessReview {
-        limit: bucket.former_readers.clone(),
-        may_exceed_limit: plan.consent == AccessConsent::Given && !bucket.is_limit_final,
-        is_limit_final: bucket.is_limit_final,
-        // In a new bucket, nobody has decided against a tag.
-        tag_rules: match bucket.treatment {
-            Treatment::Create => None,
-            Treatment::Compare | Treatment::ObjectsOnly | Treatment::Finish => {
-                TagRules::find(&settings)
-            }
-        },
-        lacks_consent: plan.consent == AccessConsent::Missing,
-        gains: outcome.list_public_gains(&present).iter().map(Way::describe).collect(),
-        outcome: Some(outcome),
+    let BucketPlan { placement, verdicts, .. } = plan;
+    if !verdicts.guards(Step::GiveAccess) {
+        return AccessReview::default();
     }
+    let settings = predict_access(changes, bucket, plan, existing);
+    // In a new bucket, nobody has decided against a tag.
+    let is_new = existing.is_none() || placement.treatment == Treatment::Create;
+    let mut review = AccessReview {
+        tag_rules: if is_new { None } else { TagRules::find(&settings) },
+        lacks_consent: !verdicts.allows(Step::GiveAccess),
+        ..AccessReview::default()
+    };
+    if bucket.is_from_files() {
+        let present = existing.map_or_default(ClusterBucket::find_access).find_readers();
+        let outcome = settings.find_readers();
+        review.gains = outcome.list_public_gains(&present).iter().map(Way::describe).collect();
+        review.outcome = Some(outcome);
+    }
+    if let Some(limit) = &placement.limit {
+        let verdict = verdicts.decide(Step::ExceedBackup);
+        review.is_limit_final = limit.is_final || matches!(verdict, Verdict::Never(_));
+        if limit.is_final || verdict != Verdict::Do {
+            review.limit = Some(limit.readers.clone());
+        }
+    }
+    review
 }
 
-/// The settings of the cluster's bucket once the plan and the settings of `source` are applied.
+/// The settings of the cluster's bucket once the changes and the settings of `source` are applied.
 fn predict_access(
-    plan: &TransferPlan,
-    source: &InventoryBucket,
-    existing: Option<&InventoryBucket>,
+    changes: &[Change],
+    source: &SourceBucket,
+    plan: &BucketPlan,
+    existing: Option<&ClusterBucket>,
 ) -> AccessSettings {
     let mut bucket = existing.cloned().unwrap_or_default();
     let settings = plan_settings(source, &bucket.settings, existing, plan);
     for (kind, document) in settings.writes {
-        bucket.replace_setting(kind, document);
+        bucket.settings.retain(|setting| setting.kind != kind);
+        bucket.settings.extend(document.map(|document| Setting { kind, document }));
     }
     let name = source.name();
-    for change in &plan.changes {
+    for change in changes {
         let Change::Public { bucket: changed, prefixes } = change else { continue };
         // The transfer publishes no prefix while a `Deny` of the source's policy is not in force.
         let is_skipped = prefixes.is_some() && settings.features.lacks_denial;
@@ -215,10 +210,10 @@ mod tests {
     fn only_changes_beyond_the_present_access_need_consent() {
         let expiration = Some("2030-01-01T00:00:00Z".to_owned());
         let keys = [InventoryKey { id: "app".into(), expiration, ..InventoryKey::default() }];
-        let bucket = InventoryBucket {
+        let bucket = ClusterBucket {
             grants: vec![Grant::full("app")],
             public_prefixes: Some(vec!["web/".to_owned()]),
-            ..InventoryBucket::default()
+            ..ClusterBucket::default()
         };
         let cluster = PresentAccess { keys: &keys, buckets: [("used".to_owned(), &bucket)].into() };
         let access = |bucket: &str, key: &str| KeyAccess {

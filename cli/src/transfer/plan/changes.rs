@@ -6,117 +6,74 @@
 //! Taking something away, or changing the limits of a bucket that is in use, needs `--overwrite`.
 //! The module `access` reviews this plan afterwards, and takes out the access that lacks consent.
 
-use mews_domain::bucket::mark;
-
 use super::{
-    keys::{is_usable, plan_key},
-    list::{Destination, TransferPlan},
-    policy,
+    cutover::Placements,
+    decision::{Reason, Step, Verdict, Verdicts},
+    keys::{list_usable_keys, plan_key},
+    origin::GivenAccess,
+    transfer_plan::{BucketPlan, TransferPlan},
 };
 use crate::{
     admin::change::{Change, KeyAccess},
     transfer::model::{
+        cluster::{ClusterBucket, ClusterInventory},
         grant::{Grant, subtract_grant},
-        inventory::{Inventory, InventoryBucket, InventoryKey, TEMPORARY_KEY_NAME, Treatment},
+        inventory::{Inventory, InventoryKey, SourceBucket, TEMPORARY_KEY_NAME},
+        options::Flags,
+        placement::{Destination, Treatment},
+        setting::VERSIONING,
     },
 };
 
 /// Plans the transfer of `source` into the cluster, whose inventory is `target`.
-///
-/// An import also finishes the policy of each bucket in `source` here, because a policy may only
-/// mention the access keys that are transferred.
-pub fn plan_changes(source: &mut Inventory, target: &Inventory, overwrites: bool) -> TransferPlan {
-    if !source.purpose.is_restore() {
-        let usable_keys = list_usable_keys(&source.keys, target);
-        for bucket in &mut source.buckets {
-            policy::finish_policy(bucket, &usable_keys);
-            policy::remove_revealing_website(bucket);
-        }
-    }
-    plan_with_final_policies(source, target, overwrites)
-}
-
-/// The IDs of those of the source's `keys` that may get permissions in the cluster, `target`.
-fn list_usable_keys<'a>(keys: &'a [InventoryKey], target: &Inventory) -> Vec<&'a str> {
-    let usable = keys.iter().filter(|key| is_usable(key, target.find_key(&key.id)));
-    usable.map(|key| key.id.as_str()).collect()
-}
-
-/// Like [`plan_changes`], for a `source` whose policies that function has finished already.
-pub fn plan_with_final_policies(
+pub fn plan_changes(
     source: &Inventory,
-    target: &Inventory,
-    overwrites: bool,
+    target: &ClusterInventory,
+    placements: Placements,
+    flags: Flags,
 ) -> TransferPlan {
-    let mut plan = TransferPlan { notes: source.notes.clone(), overwrites, ..Default::default() };
+    let verdicts = Verdicts::new(placements.stance, flags);
+    let mut plan = TransferPlan { notes: source.notes.clone(), verdicts, ..Default::default() };
+    plan.notes.extend(&placements.notes);
     for key in &source.keys {
         plan_key(&mut plan, key, target.find_key(&key.id), source.is_complete);
     }
     let usable_keys = list_usable_keys(&source.keys, target);
-    for bucket in &source.buckets {
-        plan.notes.append(format_args!("bucket {}", bucket.name()), &bucket.notes);
-        let position = find_target_bucket(bucket, target);
+    for (bucket, mut placement) in source.buckets.iter().zip(placements.buckets) {
+        let name = bucket.name();
+        plan.notes.append(format_args!("bucket {name}"), &bucket.notes);
+        let mut verdicts = Verdicts::new(placement.stance, flags);
+        if bucket.unknown_settings.contains(&VERSIONING) {
+            verdicts = verdicts.forbid_deletions(Reason::UnknownVersioning);
+        }
         let mut planner = BucketPlanner {
             plan: &mut plan,
             source,
             target,
             usable_keys: &usable_keys,
             bucket,
-            existing: position.map(|position| &target.buckets[position]),
+            existing: placement.destination.find_bucket(target),
+            treatment: placement.treatment,
+            verdicts,
         };
-        let destination = match position {
-            Some(position) if bucket.treatment == Treatment::ObjectsOnly => {
-                Destination::Existing(position)
+        let mut is_withheld = false;
+        let is_transferred = match (placement.destination, verdicts.decide(Step::CreateBucket)) {
+            (Destination::Nowhere, _) => false,
+            (Destination::New, Verdict::Needs(..) | Verdict::Never(_)) => {
+                is_withheld = true;
+                let note = format!("bucket {name}: missing; created only with --after-cutover");
+                plan.notes.report_omission(note);
+                false
             }
-            _ if bucket.is_refused || !planner.plan_bucket() => Destination::Nowhere,
-            Some(position) => Destination::Existing(position),
-            None => Destination::New,
+            (Destination::Existing(_), _) if placement.treatment == Treatment::ObjectsOnly => true,
+            (Destination::New | Destination::Existing(_), _) => planner.plan_bucket(),
         };
-        plan.destinations.push(destination);
+        if !is_transferred {
+            placement.destination = Destination::Nowhere;
+        }
+        plan.buckets.push(BucketPlan { placement, verdicts, is_withheld, ..BucketPlan::default() });
     }
     plan
-}
-
-/// The position of the cluster's bucket that a bucket of the source goes into. `None` if it is new.
-///
-/// A bucket from a backup is first sought by its ID, because it may have been renamed since. Next,
-/// it is sought by its global aliases, and by the temporary aliases (*marks*) that an interrupted
-/// restore gives its new buckets. Only a bucket without a global alias is sought by its local
-/// aliases.
-pub fn find_target_bucket(bucket: &InventoryBucket, target: &Inventory) -> Option<usize> {
-    let mut aliases = bucket.aliases.clone();
-    if bucket.is_from_files() {
-        if let Some(position) = target.buckets.iter().position(|other| other.id == bucket.id) {
-            return Some(position);
-        }
-        aliases.push(mark::build_creation_mark(&bucket.name()));
-        aliases.push(mark::build_access_mark(&bucket.name()));
-    }
-    for alias in &aliases {
-        if let Some(position) =
-            target.buckets.iter().position(|other| has_alias(other, alias, None))
-        {
-            return Some(position);
-        }
-    }
-    if !bucket.aliases.is_empty() {
-        return None;
-    }
-    target.buckets.iter().position(|other| {
-        let is_shared = |grant: &Grant| {
-            grant.aliases.iter().any(|alias| has_alias(other, alias, Some(&grant.key)))
-        };
-        bucket.grants.iter().any(is_shared)
-    })
-}
-
-/// Whether a bucket has this local alias of the access key `key`, or without a key this global
-/// alias.
-fn has_alias(bucket: &InventoryBucket, alias: &String, key: Option<&String>) -> bool {
-    match key {
-        None => bucket.aliases.contains(alias),
-        Some(key) => bucket.find_grant(key).is_some_and(|grant| grant.aliases.contains(alias)),
-    }
 }
 
 /// Plans the changes for one bucket of the source.
@@ -124,12 +81,14 @@ struct BucketPlanner<'a> {
     plan: &'a mut TransferPlan,
     source: &'a Inventory,
     /// The inventory of the cluster.
-    target: &'a Inventory,
+    target: &'a ClusterInventory,
     /// The IDs of the source's keys that the cluster gets or has. Only these get permissions.
     usable_keys: &'a [&'a str],
-    bucket: &'a InventoryBucket,
+    bucket: &'a SourceBucket,
     /// The cluster's bucket that `bucket` goes into, unless it is new.
-    existing: Option<&'a InventoryBucket>,
+    existing: Option<&'a ClusterBucket>,
+    treatment: Treatment,
+    verdicts: Verdicts,
 }
 
 impl<'a> BucketPlanner<'a> {
@@ -198,10 +157,10 @@ impl<'a> BucketPlanner<'a> {
     /// is never taken away from another bucket.
     fn plan_alias(&mut self, alias: &String, key: Option<&String>) {
         let bucket = self.bucket.name();
-        if self.existing.is_some_and(|existing| has_alias(existing, alias, key)) {
+        if self.existing.is_some_and(|existing| existing.has_alias(alias, key)) {
             return;
         }
-        if self.target.buckets.iter().any(|other| has_alias(other, alias, key)) {
+        if self.target.buckets.iter().any(|other| other.has_alias(alias, key)) {
             self.plan.notes.report_omission(format!(
                 "bucket {bucket}: the alias {alias} belongs to another bucket"
             ));
@@ -219,16 +178,17 @@ impl<'a> BucketPlanner<'a> {
     /// are two exceptions:
     ///
     /// * An import adds a missing quota, which an interrupted import may have lifted.
-    /// * Where a prefix needs consent, it needs `--overwrite` only to replace another one.
+    /// * A prefix that needs consent, or is for an empty bucket, needs `--overwrite` only to
+    ///   replace another one.
     fn plan_limits(&mut self) {
-        let InventoryBucket { max_size, max_objects, .. } = *self.bucket;
+        let SourceBucket { max_size, max_objects, .. } = *self.bucket;
         let name = self.bucket.name();
-        let is_in_use = self.existing.is_some() && !self.bucket.treatment.is_unfinished();
+        let is_in_use = self.existing.is_some() && !self.treatment.is_unfinished();
         let mut plan_change = |change, needs_overwrite| match needs_overwrite {
             true => self.plan.plan_overwrite(change),
             false => self.plan.changes.push(change),
         };
-        let present_quotas = self.existing.map_or_default(InventoryBucket::quotas);
+        let present_quotas = self.existing.map_or_default(|existing| existing.quotas);
         if present_quotas != (max_size, max_objects) {
             let is_addition = present_quotas == (None, None) && !self.source.purpose.is_restore();
             let change = Change::Quotas { bucket: name.clone(), max_size, max_objects };
@@ -237,9 +197,11 @@ impl<'a> BucketPlanner<'a> {
         let prefixes = self.bucket.public_prefixes.clone();
         let present = self.existing.and_then(|existing| existing.public_prefixes.clone());
         if present != prefixes {
-            let needs_consent = self.source.purpose.is_restore() || self.bucket.has_client_writes;
-            let needs_overwrite = if needs_consent { present.is_some() } else { is_in_use };
-            plan_change(Change::Public { bucket: name, prefixes }, needs_overwrite);
+            let change = Change::Public { bucket: name, prefixes };
+            let needs_consent = self.verdicts.guards(Step::GiveAccess)
+                || GivenAccess::collect(self.existing).includes(&change);
+            let has_objects = self.existing.is_some_and(ClusterBucket::may_have_objects);
+            plan_change(change, present.is_some() || (!needs_consent && has_objects));
         }
     }
 
@@ -253,7 +215,10 @@ impl<'a> BucketPlanner<'a> {
             // plan gives it all those of the source again.
             let has_excess =
                 granted.is_some_and(|old| !subtract_grant(old, Some(grant)).is_empty());
-            if self.plan.overwrites && has_excess && !grant.prefixes.is_empty() {
+            if self.verdicts.allows(Step::ReplaceSetting)
+                && has_excess
+                && !grant.prefixes.is_empty()
+            {
                 granted = None;
             }
             for (permissions, prefix) in subtract_grant(grant, granted) {
@@ -269,7 +234,7 @@ impl<'a> BucketPlanner<'a> {
 
     /// Notes the keys that have more access in the cluster than in the backup. A restore never
     /// revokes that access: the keys of a new cluster are in no backup, and must keep working.
-    fn note_added_access(&mut self, existing: &InventoryBucket) {
+    fn note_added_access(&mut self, existing: &ClusterBucket) {
         for grant in &existing.grants {
             if !subtract_grant(grant, self.bucket.find_grant(&grant.key)).is_empty() {
                 let bucket = self.bucket.name();
@@ -285,7 +250,7 @@ impl<'a> BucketPlanner<'a> {
     /// Plans to revoke the permissions that an imported key has in the cluster, but no longer at
     /// the source. If the source does not know an access key at all, its permissions are reported,
     /// but not revoked.
-    fn plan_revocations(&mut self, existing: &InventoryBucket) {
+    fn plan_revocations(&mut self, existing: &ClusterBucket) {
         let name = self.bucket.name();
         for grant in &existing.grants {
             let id = &grant.key;

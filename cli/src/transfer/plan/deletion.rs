@@ -1,27 +1,6 @@
-//! Decides in which buckets `mews import --delete` may delete, and which versions of a key.
+//! Decides which versions of a key `mews import --delete` may delete.
 
-use crate::transfer::model::{
-    census::Census, inventory::InventoryBucket, setting::VERSIONING, version::VersionInfo,
-};
-
-/// Why nothing may be deleted from the copy of `bucket`. `census` is `None` if a listing has
-/// failed.
-pub fn find_refusal(bucket: &InventoryBucket, census: Option<&Census>) -> Option<String> {
-    let Some(census) = census else { return Some("a listing is incomplete".to_owned()) };
-    if bucket.unknown_settings.contains(&VERSIONING) {
-        Some("its versioning at the source is unknown".to_owned())
-    } else if let Some(key) = &census.client_write {
-        // A client's write shows that the cutover has happened. The old store may since have
-        // expired objects, or been emptied by its owner, and the cluster must not follow that.
-        Some(format!("a client has written to it in the cluster ({key})"))
-    } else if !census.has_common_object {
-        // The mark of an import does not name its source, so only a common object shows that the
-        // copies came from this one.
-        Some("it has no object in common with the source, which may be emptied or wrong".to_owned())
-    } else {
-        None
-    }
-}
+use crate::transfer::model::version::VersionInfo;
 
 pub fn is_locked(version: &VersionInfo) -> bool {
     version.attributes.has_legal_hold || version.attributes.retention.is_some()
@@ -68,15 +47,5 @@ mod tests {
             let deleted: String = deleted.iter().map(|it| it.listed.etag.as_str()).collect();
             assert_eq!(deleted, expected, "{names}");
         }
-    }
-
-    #[test]
-    fn deletion_needs_complete_listings_of_all_versions() {
-        let census = Census { has_common_object: true, ..Census::default() };
-        let mut bucket = InventoryBucket::default();
-        assert_eq!(find_refusal(&bucket, Some(&census)), None);
-        assert!(find_refusal(&bucket, None).is_some());
-        bucket.unknown_settings.push(VERSIONING);
-        assert!(find_refusal(&bucket, Some(&census)).is_some());
     }
 }

@@ -6,8 +6,12 @@
 
 use mews_base::{date, shell::quote};
 
-use super::list::TransferPlan;
-use crate::{admin::change::Change, client::wall_clock, transfer::model::inventory::InventoryKey};
+use super::transfer_plan::TransferPlan;
+use crate::{
+    admin::change::Change,
+    client::wall_clock,
+    transfer::model::{cluster::ClusterInventory, inventory::InventoryKey},
+};
 
 #[derive(Debug, PartialEq, Eq)]
 enum KeyVerdict {
@@ -19,7 +23,7 @@ enum KeyVerdict {
     Expire(String),
     /// The source refuses the key for this reason, and the cluster lacks or refuses it, too.
     Disabled(String),
-    /// The key is from a backup, and the user has not consented to its return.
+    /// The source shows the past, and the user has not consented to the key.
     Withheld,
     /// The ID or the secret breaks this rule of Mews.
     Invalid(String),
@@ -53,9 +57,11 @@ fn judge_key(key: &InventoryKey, existing: Option<&InventoryKey>) -> KeyVerdict 
     }
 }
 
-/// Whether a key may get permissions. `existing` is the cluster's key with the same ID.
-pub fn is_usable(key: &InventoryKey, existing: Option<&InventoryKey>) -> bool {
-    judge_key(key, existing) == KeyVerdict::Transfer
+/// The IDs of those of the source's `keys` that may get permissions in the `cluster`.
+pub fn list_usable_keys<'a>(keys: &'a [InventoryKey], cluster: &ClusterInventory) -> Vec<&'a str> {
+    let is_usable =
+        |key: &&InventoryKey| judge_key(key, cluster.find_key(&key.id)) == KeyVerdict::Transfer;
+    keys.iter().filter(is_usable).map(|key| key.id.as_str()).collect()
 }
 
 /// Plans the transfer of one key. `existing` is the cluster's key with the same ID. `knows_expiry`

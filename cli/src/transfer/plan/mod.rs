@@ -3,25 +3,49 @@
 //!
 //! | module | decides about |
 //! |---|---|
+//! | `pairing`, `cutover` | the bucket that receives each bucket of the source, and the stance there |
+//! | `translation` | the keys, names and policies with which an import's source arrives |
+//! | `decision` | the steps that the stance and the flags allow |
 //! | `changes`, `keys` | buckets, names, quotas, permissions and access keys |
 //! | `settings`, `policy` | the settings of a bucket |
+//! | `access`, `review` | the access that a transfer gives only with consent |
+//! | `origin` | the record by which the next import knows a bucket, and the access that it has given |
 //! | `versions`, `attributes` | the versions of one key, with their tags, locks and ACLs |
-//! | `deletion` | the buckets and versions in which `mews import --delete` may delete |
-//! | `access` | the access that a transfer gives only with consent |
-//! | `risks` | which of two states of a bucket gives more access, or deletes more |
+//! | `deletion` | the versions of a key that `mews import --delete` may delete |
+//! | `risks` | the settings that a thief may have changed |
 //! | `marks` | the aliases that mark the buckets of an unfinished restore |
 
-pub mod access;
+mod access;
 pub mod attributes;
-pub mod changes;
+mod changes;
+pub mod cutover;
+pub mod decision;
 pub mod deletion;
 mod keys;
-mod list;
 pub mod marks;
+pub mod origin;
+pub mod pairing;
 pub mod policy;
 pub mod review;
 pub mod risks;
 pub mod settings;
+mod transfer_plan;
+pub mod translation;
 pub mod versions;
 
-pub use list::{Destination, TransferPlan};
+use cutover::Placements;
+pub use transfer_plan::TransferPlan;
+
+use super::model::{cluster::ClusterInventory, inventory::Inventory, options::Flags};
+
+/// Plans the transfer of `source` into the `cluster`. An import's source must be
+/// [translated](translation::translate_source) already.
+pub fn plan_transfer(
+    source: &Inventory,
+    cluster: &ClusterInventory,
+    placements: Placements,
+    flags: Flags,
+) -> TransferPlan {
+    let plan = changes::plan_changes(source, cluster, placements, flags);
+    access::review_plan(plan, source, cluster)
+}

@@ -18,9 +18,9 @@ use mews_s3::bucket::document::{POLICY_SIZE_MAX, check_policy};
 use serde_json::{Value, json};
 
 use crate::transfer::model::{
-    inventory::{InventoryBucket, KeyStatement},
+    inventory::{KeyStatement, SourceBucket},
     setting::{POLICY, WEBSITE},
-    statement::{list_texts, parse_statements},
+    statement::{ARN_PREFIX, list_texts, parse_statements},
 };
 
 /// Followed by the ID of an access key, this text is the principal that stands for that access key
@@ -30,8 +30,43 @@ const USER_PREFIX: &str = "arn:aws:iam:::user/";
 /// Whether two policies differ only in white space and in the order of lists, which MinIO does not
 /// keep.
 pub fn is_equal(one: &str, other: &str) -> bool {
-    let normalize = |text| serde_json::from_str(text).map(sort_arrays).ok();
     one == other || normalize(one).is_some_and(|one| Some(one) == normalize(other))
+}
+
+/// The policy with sorted lists; `None` if it is no JSON.
+pub fn normalize(document: &str) -> Option<Value> {
+    serde_json::from_str(document).map(sort_arrays).ok()
+}
+
+/// The policy with `name` in place of the `former` names in its resources. `None` if it has none of
+/// them. A condition stays as it is, although the name of a website may occur there, too.
+pub fn rename_bucket(document: &str, former: &[String], name: &str) -> Option<String> {
+    let rename = |resource: &mut Value| {
+        let rest = resource.as_str().and_then(|it| it.strip_prefix(ARN_PREFIX)).unwrap_or_default();
+        let (bucket, keys) = rest.split_at(rest.find(['/', '*', '?', '$']).unwrap_or(rest.len()));
+        if former.iter().any(|former| former == bucket) {
+            *resource = json!(format!("{ARN_PREFIX}{name}{keys}"));
+        }
+    };
+    let original = parse_statements(document);
+    let mut statements = original.clone();
+    for statement in &mut statements {
+        for element in ["Resource", "NotResource"] {
+            match statement.get_mut(element) {
+                Some(Value::Array(resources)) => resources.iter_mut().for_each(rename),
+                Some(resource) => rename(resource),
+                None => {}
+            }
+        }
+    }
+    if statements == original {
+        return None;
+    } else if is_generated(document) {
+        return Some(seal_policy(&statements));
+    }
+    let mut policy: Value = serde_json::from_str(document).ok()?;
+    policy["Statement"] = json!(statements);
+    Some(policy.to_string())
 }
 
 /// Sorts each array in this JSON, at any depth.
@@ -135,7 +170,7 @@ fn merge_statements(statements: &[KeyStatement]) -> Vec<Value> {
 
 /// Sets the final policy of an imported bucket. `keys` are the IDs of the access keys that the
 /// cluster gets or has; the policy may mention no other access keys.
-pub fn finish_policy(bucket: &mut InventoryBucket, keys: &[&str]) {
+pub fn finish_policy(bucket: &mut SourceBucket, keys: &[&str]) {
     let document = match bucket.find_setting(POLICY).map(str::to_owned) {
         Some(own) => convert_own_policy(bucket, &own, keys),
         None => generate_policy(bucket, keys),
@@ -152,7 +187,7 @@ pub fn finish_policy(bucket: &mut InventoryBucket, keys: &[&str]) {
 /// Generates a policy from the bucket's statements for these keys and for unsigned requests. While
 /// the policy is invalid or too large, the last key is left out. Returns `None` if no statement
 /// remains.
-fn generate_policy(bucket: &mut InventoryBucket, keys: &[&str]) -> Option<String> {
+fn generate_policy(bucket: &mut SourceBucket, keys: &[&str]) -> Option<String> {
     let mut statements = std::mem::take(&mut bucket.statements);
     statements.retain(|statement| statement.key.as_deref().is_none_or(|key| keys.contains(&key)));
     loop {
@@ -173,11 +208,7 @@ fn generate_policy(bucket: &mut InventoryBucket, keys: &[&str]) -> Option<String
 
 /// Returns the source's own policy without the statements that cannot be imported. If one of those
 /// is a `Deny`, the bucket is closed instead, and there is no policy.
-fn convert_own_policy(
-    bucket: &mut InventoryBucket,
-    document: &str,
-    keys: &[&str],
-) -> Option<String> {
+fn convert_own_policy(bucket: &mut SourceBucket, document: &str, keys: &[&str]) -> Option<String> {
     let mut policy: Value = serde_json::from_str(document).unwrap_or_default();
     let original = parse_statements(document);
     let names = bucket.list_policy_names();
@@ -221,7 +252,7 @@ fn convert_own_policy(
 }
 
 /// Withholds all access to a bucket, from keys and from the public, because its policy is lost.
-fn close_bucket(bucket: &mut InventoryBucket, reason: &str) {
+fn close_bucket(bucket: &mut SourceBucket, reason: &str) {
     bucket.notes.report_omission(format!("policy: not imported, so nobody gets access: {reason}"));
     bucket.close_public_access();
     bucket.withhold_all_grants();
@@ -229,7 +260,7 @@ fn close_bucket(bucket: &mut InventoryBucket, reason: &str) {
 
 /// Drops a website that would serve more objects in the cluster than at the source. The bucket must
 /// have its final policy.
-pub fn remove_revealing_website(bucket: &mut InventoryBucket) {
+pub fn remove_revealing_website(bucket: &mut SourceBucket) {
     if !bucket.has_limited_website {
         return;
     }
@@ -277,10 +308,10 @@ mod tests {
         statement::ARN_PREFIX,
     };
 
-    fn bucket_with_policy(statements: Value) -> InventoryBucket {
+    fn bucket_with_policy(statements: Value) -> SourceBucket {
         let aliases = vec!["old".to_owned()];
         let grants = vec![Grant::full("app")];
-        let mut bucket = InventoryBucket { aliases, grants, ..InventoryBucket::default() };
+        let mut bucket = SourceBucket { aliases, grants, ..SourceBucket::default() };
         bucket.replace_setting(POLICY, Some(json!({ "Statement": statements }).to_string()));
         bucket.replace_setting(WEBSITE, Some(SITE.to_owned()));
         bucket
@@ -313,6 +344,17 @@ mod tests {
     }
 
     #[test]
+    fn renamed_policy_changes_only_its_resources_and_stays_generated() {
+        let mut statement = read_statement("Allow", json!("*"), "old/*");
+        statement["Condition"] = json!({ "StringLike": { "aws:Referer": "https://old/*" } });
+        let generated = seal_policy(&[statement.clone()]);
+        let renamed = rename_bucket(&generated, &["old".to_owned()], "new").expect("a change");
+        statement["Resource"] = json!(format!("{ARN_PREFIX}new/old/*"));
+        assert_eq!(renamed, seal_policy(&[statement]));
+        assert_eq!(rename_bucket(&generated, &["ol".to_owned()], "new"), None);
+    }
+
+    #[test]
     fn foreign_principal_costs_only_its_own_statement() {
         let public = read_statement("Allow", json!("*"), "*");
         let service = read_statement("Allow", json!({ "Service": "cdn.example" }), "*");
@@ -337,7 +379,7 @@ mod tests {
     #[test]
     fn too_many_statements_cost_only_the_last_keys() {
         let ids: Vec<String> = (0..200).map(|number| format!("user-{number}")).collect();
-        let mut bucket = InventoryBucket { aliases: vec!["old".to_owned()], ..Default::default() };
+        let mut bucket = SourceBucket { aliases: vec!["old".to_owned()], ..Default::default() };
         for id in &ids {
             let statement = read_statement("Allow", Value::Null, &format!("{id}/*"));
             bucket.statements.push(KeyStatement { key: Some(id.clone()), statement });

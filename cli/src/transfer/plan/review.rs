@@ -11,15 +11,14 @@ use crate::transfer::model::{
 /// The default has no limits.
 #[derive(Clone, Debug, Default)]
 pub struct AccessReview {
-    /// The readers that the objects had in the backup. `None` if any readers are right for them.
+    /// The readers that the objects had in the backup. `None` if they may have any readers.
     pub(super) limit: Option<Readers>,
-    /// Whether the user's consent allows the objects to exceed `limit`.
-    pub(super) may_exceed_limit: bool,
-    /// Whether no consent could allow that.
+    /// Whether no consent could lift that limit.
     pub is_limit_final: bool,
     /// The readers of the bucket after a restore.
     pub(super) outcome: Option<Readers>,
-    /// `None` if no tag decides about access, or if nobody can have changed the tags in the cluster.
+    /// `None` if no tag decides about access, or if nobody can have changed the tags in the
+    /// cluster.
     pub(super) tag_rules: Option<TagRules>,
     /// Whether objects get no ACL and no tag that gives access. The owner may have made an object
     /// private after the backup, and its deletion has left no trace of that.
@@ -60,10 +59,6 @@ pub fn gives_access_by_acl(wanted: &Attributes, present: &Attributes) -> bool {
 }
 
 impl AccessReview {
-    pub fn has_deciding_tags(&self) -> bool {
-        self.tag_rules.is_some()
-    }
-
     /// Whether somebody would gain access to an object with the `present` attributes by the
     /// `wanted` tags.
     pub fn gives_access_by_tags(
@@ -101,7 +96,7 @@ impl AccessReview {
         present: &Attributes,
     ) -> bool {
         let (Some(limit), Some(outcome)) = (&self.limit, &self.outcome) else { return false };
-        if self.may_exceed_limit || version.listed.is_marker {
+        if version.listed.is_marker {
             return false;
         }
         let original = &version.attributes;

@@ -3,17 +3,15 @@
 
 use crate::transfer::model::{
     access::AccessGuard,
-    inventory::InventoryBucket,
+    cluster::ClusterBucket,
+    inventory::SourceBucket,
     setting::{SettingEffect, SettingKind, WEBSITE},
 };
 
 /// The names of the settings that a thief may have changed in the cluster's bucket, `present`. Each
 /// differs from the bucket in the `backup`, and may delete objects, give more access, or redirect a
 /// website. A setting that only restricts access is not among them.
-pub fn list_risky_changes(
-    present: &InventoryBucket,
-    backup: &InventoryBucket,
-) -> Vec<&'static str> {
+pub fn list_risky_changes(present: &ClusterBucket, backup: &SourceBucket) -> Vec<&'static str> {
     let access = present.find_access();
     let mut guard = AccessGuard::new(backup.find_access());
     let mut names = Vec::new();
@@ -43,8 +41,8 @@ mod tests {
         setting::{ACCESS_BLOCK, CORS, LIFECYCLE, POLICY},
     };
 
-    fn build_bucket(settings: &[(SettingKind, Option<&str>)]) -> InventoryBucket {
-        let mut bucket = InventoryBucket::default();
+    fn build_bucket(settings: &[(SettingKind, Option<&str>)]) -> SourceBucket {
+        let mut bucket = SourceBucket::default();
         for (kind, document) in settings {
             bucket.replace_setting(*kind, document.map(str::to_owned));
         }
@@ -68,15 +66,17 @@ mod tests {
             (ACCESS_BLOCK, None, Some(&block), true),
             (CORS, Some("other"), None, false),
         ] {
-            let names =
-                list_risky_changes(&build_bucket(&[(kind, now)]), &build_bucket(&[(kind, before)]));
+            let names = list_risky_changes(
+                &build_bucket(&[(kind, now)]).into(),
+                &build_bucket(&[(kind, before)]),
+            );
             let expected = if is_risky { vec![kind.title()] } else { Vec::new() };
             assert_eq!(names, expected, "{now:?} {before:?}");
         }
-        let private = InventoryBucket::default();
-        let public = InventoryBucket { public_prefixes: Some(Vec::new()), ..private.clone() };
-        assert_eq!(list_risky_changes(&public, &private), ["public prefixes"]);
-        assert_eq!(list_risky_changes(&private, &public), [""; 0]);
+        let private = SourceBucket::default();
+        let public = SourceBucket { public_prefixes: Some(Vec::new()), ..private.clone() };
+        assert_eq!(list_risky_changes(&public.clone().into(), &private), ["public prefixes"]);
+        assert_eq!(list_risky_changes(&private.into(), &public), [""; 0]);
     }
 
     #[test]
@@ -84,9 +84,9 @@ mod tests {
         let policy = build_policy(&[("Allow", "*", "public/*")]);
         let backup = build_bucket(&[(POLICY, Some(&policy)), (WEBSITE, Some(SITE))]);
         assert_eq!(
-            list_risky_changes(&build_bucket(&[(WEBSITE, Some(SITE))]), &backup),
+            list_risky_changes(&build_bucket(&[(WEBSITE, Some(SITE))]).into(), &backup),
             ["policy"]
         );
-        assert_eq!(list_risky_changes(&build_bucket(&[]), &backup), [""; 0]);
+        assert_eq!(list_risky_changes(&build_bucket(&[]).into(), &backup), [""; 0]);
     }
 }

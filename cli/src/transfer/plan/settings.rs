@@ -3,7 +3,7 @@
 //! A new setting can do harm in a bucket that is in use: a lifecycle rule deletes objects, and a
 //! policy publishes them. So most changes to such a bucket need `--overwrite`. A restore also needs
 //! the user's consent for each setting that may give access, and that alone adds a missing one. The
-//! same holds for an import into a bucket that clients have written to.
+//! same holds for an import after the cutover, and for a setting that was changed in the cluster.
 //!
 //! Some settings would also hinder the copy itself. For example, older versions cannot be copied
 //! while versioning is suspended. Such a setting is *deferred*: it is written after the objects.
@@ -13,13 +13,14 @@
 use mews_domain::bucket::public::has_acls;
 use mews_store::table::public::PublicAccessBlock;
 
-use super::{list::TransferPlan, policy};
+use super::{decision::Step, origin::is_changed_in_cluster, policy, transfer_plan::BucketPlan};
 use crate::transfer::model::{
     access::{AccessGuard, AccessSettings, is_weaker},
-    inventory::{InventoryBucket, Treatment},
+    cluster::ClusterBucket,
+    inventory::SourceBucket,
     notes::Notes,
-    options::AccessConsent,
     parsed::{ObjectLock, ParsedSetting, Versioning, unblock_public_acls},
+    placement::Treatment,
     setting::{
         ACCESS_BLOCK, ACL, NOTIFICATIONS, OBJECT_LOCK, OWNERSHIP, POLICY, Setting, SettingEffect,
         SettingKind, VERSIONING, WEBSITE, find_document,
@@ -41,6 +42,8 @@ const VERSIONING_ENABLED: &str =
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TargetFeatures {
     pub keeps_versions: bool,
+    /// Whether a deletion adds a delete marker, and destroys the version `null`.
+    pub suspends_versioning: bool,
     pub has_object_lock: bool,
     /// Whether each new object is locked by default.
     pub has_default_retention: bool,
@@ -69,14 +72,13 @@ pub struct SettingsPlan {
 
 /// Compares the settings of `source` with the `existing` ones of the cluster's bucket. `target` is
 /// that bucket in the cluster's inventory, whose settings may be older, or `None` if it is new.
-/// `transfer` tells what the user has allowed.
 pub fn plan_settings(
-    source: &InventoryBucket,
+    source: &SourceBucket,
     existing: &[Setting],
-    target: Option<&InventoryBucket>,
-    transfer: &TransferPlan,
+    target: Option<&ClusterBucket>,
+    BucketPlan { placement, verdicts, .. }: &BucketPlan,
 ) -> SettingsPlan {
-    let has_objects = target.is_some_and(InventoryBucket::may_have_objects);
+    let has_objects = target.is_some_and(ClusterBucket::may_have_objects);
     let wanted_access = source.find_access();
     let prefixes = target.and_then(|bucket| bucket.public_prefixes.as_deref());
     let present_access = AccessSettings::new(existing, prefixes);
@@ -96,21 +98,28 @@ pub fn plan_settings(
                 None => plan.notes.append(kind.title(), notes),
             }
         }
-        if source.treatment == Treatment::ObjectsOnly {
+        if placement.treatment == Treatment::ObjectsOnly {
             wanted = present;
         }
-        let setting = SettingPair { source, kind, wanted, present };
-        let may_replace = transfer.overwrites || setting.is_safe_to_write(has_objects);
-        let may_write = may_replace || setting.is_restored_addition();
-        let gives_access = || source.needs_consent() && guard.gives_access(kind, &wanted_access);
+        let setting = SettingPair { source, treatment: placement.treatment, kind, wanted, present };
+        let is_changed = target.is_some_and(|it| is_changed_in_cluster(it, kind, present));
+        let opening = if is_changed { Step::GiveAccessAgain } else { Step::GiveAccess };
+        let may_replace =
+            verdicts.allows(Step::ReplaceSetting) || setting.is_safe_to_write(has_objects);
+        let may_write = may_replace || (verdicts.guards(opening) && setting.is_added_opening());
         let is_withheld = may_write
-            && transfer.consent == AccessConsent::Missing
+            && !verdicts.allows(opening)
             && setting.needs_change()
-            && (!may_replace || gives_access());
+            && (!may_replace || guard.gives_access(kind, &wanted_access));
         if is_withheld {
             let is_wider_now =
                 AccessGuard::new(wanted_access.clone()).gives_access(kind, &present_access);
             plan.note_withheld(&setting, is_wider_now);
+            // Before the cutover, new access still arrives, which this policy may have to limit.
+            if verdicts.allows(Step::GiveAccess) && plan.note_missing_policy(&setting) {
+                plan.notes
+                    .report_omission("no key gets permissions, because a Deny is not in force");
+            }
             plan.features.note_setting(kind, present);
         } else if plan.decide_write(&setting, may_write) {
             guard.record_change(kind, &wanted_access);
@@ -138,6 +147,7 @@ impl TargetFeatures {
         let Some(document) = document else { return };
         if kind == VERSIONING {
             self.keeps_versions = Versioning::parse(document).is_enabled;
+            self.suspends_versioning = !self.keeps_versions;
         } else if kind == OBJECT_LOCK {
             self.has_object_lock = true;
             self.has_default_retention = ObjectLock::parse(document).has_default_retention;
@@ -162,7 +172,8 @@ fn parse_block(document: &str) -> PublicAccessBlock {
 
 /// One setting of a bucket, as the source wants it and as the cluster has it. `None` means unset.
 struct SettingPair<'a> {
-    source: &'a InventoryBucket,
+    source: &'a SourceBucket,
+    treatment: Treatment,
     kind: SettingKind,
     wanted: Option<&'a str>,
     present: Option<&'a str>,
@@ -181,13 +192,11 @@ impl SettingPair<'_> {
         }
     }
 
-    /// Whether this change adds a policy, ACL or website to a bucket that needs consent. Consent
-    /// suffices for that, because `--overwrite` would also replace newer objects. It includes a
-    /// policy that only denies, without which the bucket could not get its permissions.
-    fn is_restored_addition(&self) -> bool {
-        self.source.needs_consent()
-            && self.present.is_none()
-            && self.kind.effect() == SettingEffect::GivesAccess
+    /// Whether this change adds a policy, ACL or website. Where that needs consent, the consent
+    /// suffices, because `--overwrite` would also replace newer objects. It includes a policy that
+    /// only denies, without which the bucket could not get its permissions.
+    fn is_added_opening(&self) -> bool {
+        self.present.is_none() && self.kind.effect() == SettingEffect::GivesAccess
     }
 
     /// Whether the change needs no `--overwrite`, because it cannot undo anybody's decision.
@@ -198,7 +207,7 @@ impl SettingPair<'_> {
             // made.
             return (is_unset && !has_objects) || self.is_generated_policy();
         }
-        match self.source.treatment {
+        match self.treatment {
             // For the copy, a restore enables versioning, and lets the access block accept public
             // ACLs. An interrupted restore may have left these provisional documents, so they may
             // be replaced.
@@ -252,7 +261,7 @@ impl SettingsPlan {
     /// Reports a setting that stays as it is for lack of consent, and the risks of that.
     /// `is_wider_now` tells whether it gives access that the source's setting does not give.
     fn note_withheld(&mut self, setting: &SettingPair<'_>, is_wider_now: bool) {
-        let SettingPair { source, kind, wanted, present } = *setting;
+        let SettingPair { source, kind, wanted, present, .. } = *setting;
         let name = kind.title();
         let (place, change, verb) = match source.is_from_files() {
             true => ("in the backup", "changed since the backup", "restored"),
@@ -283,7 +292,7 @@ impl SettingsPlan {
 
     /// Returns whether a setting is to be written. If it differs but must stay, a note says why.
     fn decide_write(&mut self, setting: &SettingPair<'_>, may_write: bool) -> bool {
-        let SettingPair { source, kind, wanted, present } = *setting;
+        let SettingPair { source, kind, wanted, present, .. } = *setting;
         let name = kind.title();
         if !setting.needs_change() {
             if source.is_from_files() && wanted.is_none() && present.is_some() {
@@ -298,13 +307,22 @@ impl SettingsPlan {
         } else {
             return true;
         };
-        if kind == POLICY && wanted.is_some_and(statement::has_deny) {
-            self.features.lacks_denial = true;
+        if self.note_missing_policy(setting) {
             note.push_str(". Until then, no key gets further permissions");
         }
-        self.features.lacks_website_limit |= kind == POLICY && self.has_limited_website;
         self.notes.report_omission(note);
         false
+    }
+
+    /// Keeps back the access that depends on a setting which is not written. Returns whether that
+    /// includes all permissions.
+    fn note_missing_policy(&mut self, setting: &SettingPair<'_>) -> bool {
+        if setting.kind != POLICY {
+            return false;
+        }
+        self.features.lacks_website_limit |= self.has_limited_website;
+        self.features.lacks_denial |= setting.wanted.is_some_and(statement::has_deny);
+        self.features.lacks_denial
     }
 
     /// Plans to write a setting: before the objects, after them, or provisionally before and
@@ -351,185 +369,4 @@ impl SettingsPlan {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::rc::Rc;
-
-    use super::*;
-    use crate::transfer::model::{
-        access::samples::{SITE, build_policy},
-        setting::LIFECYCLE,
-        source::{FileBucket, FileOrigin, ObjectSource},
-    };
-
-    fn to_settings(settings: &[(SettingKind, &str)]) -> Vec<Setting> {
-        let setting = |(kind, text): &(_, &str)| Setting { kind: *kind, document: (*text).into() };
-        settings.iter().map(setting).collect()
-    }
-
-    /// Plans an import of the settings `source` into a bucket that has objects, and the `existing`
-    /// settings.
-    fn plan_for(
-        source: &[(SettingKind, &str)],
-        existing: &[(SettingKind, &str)],
-        overwrites: bool,
-    ) -> SettingsPlan {
-        let source = InventoryBucket { settings: to_settings(source), ..Default::default() };
-        let transfer = TransferPlan { overwrites, ..TransferPlan::default() };
-        plan_settings(&source, &to_settings(existing), Some(&InventoryBucket::default()), &transfer)
-    }
-
-    fn build_restored_bucket(treatment: Treatment) -> InventoryBucket {
-        let files = FileBucket { origin: FileOrigin::Plain("dir".into()), prefix: String::new() };
-        let object_source = Some(ObjectSource::Files(Rc::new(files)));
-        InventoryBucket { treatment, object_source, ..InventoryBucket::default() }
-    }
-
-    #[test]
-    fn website_is_not_restored_without_the_policy_that_limits_it() {
-        let existing = to_settings(&[(POLICY, &build_policy(&[("Allow", "GK1", "*")]))]);
-        let transfer = TransferPlan { consent: AccessConsent::Given, ..TransferPlan::default() };
-        for (objects, has_website) in [("public/*", false), ("*", true)] {
-            let settings = to_settings(&[
-                (POLICY, &build_policy(&[("Allow", "*", objects)])),
-                (WEBSITE, SITE),
-            ]);
-            let source = InventoryBucket { settings, ..build_restored_bucket(Treatment::Compare) };
-            let plan =
-                plan_settings(&source, &existing, Some(&InventoryBucket::default()), &transfer);
-            assert_eq!(plan.list_changes() == ["website"], has_website, "{plan:?}");
-        }
-    }
-
-    #[test]
-    fn restored_access_needs_consent_and_replaces_a_setting_only_with_overwrite() {
-        use AccessConsent::{Given, Missing};
-        use Treatment::{Compare, Create};
-        let policies = ["Allow", "Deny"].map(|effect| build_policy(&[(effect, "*", "*")]));
-        let [allow, deny] = policies.each_ref().map(|policy| Some(policy.as_str()));
-        // The last two columns say whether the policy is written, and whether it is withheld.
-        for (treatment, wanted, present, overwrites, consent, is_written, is_withheld) in [
-            (Create, allow, None, false, Missing, false, true),
-            (Create, allow, None, false, Given, true, false),
-            (Create, deny, None, false, Missing, true, false),
-            (Compare, allow, None, true, Missing, false, true),
-            (Compare, allow, None, false, Given, true, false),
-            (Compare, deny, None, false, Missing, false, true),
-            (Compare, deny, None, false, Given, true, false),
-            (Compare, allow, deny, false, Given, false, false),
-            (Compare, allow, deny, true, Missing, false, true),
-            (Compare, allow, deny, true, Given, true, false),
-            (Compare, None, deny, true, Missing, false, true),
-            (Compare, None, allow, true, Missing, true, false),
-            (Compare, None, None, false, Missing, false, false),
-        ] {
-            let to_policy =
-                |text: Option<&str>| to_settings(text.map(|it| (POLICY, it)).as_slice());
-            let source =
-                InventoryBucket { settings: to_policy(wanted), ..build_restored_bucket(treatment) };
-            let transfer = TransferPlan { overwrites, consent, ..TransferPlan::default() };
-            let plan = plan_settings(
-                &source,
-                &to_policy(present),
-                Some(&InventoryBucket::default()),
-                &transfer,
-            );
-            assert_eq!(
-                (!plan.writes.is_empty(), !plan.notes.withheld.is_empty()),
-                (is_written, is_withheld),
-                "{treatment:?} {wanted:?} {present:?} {overwrites} {consent:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn restore_without_consent_keeps_the_policy_that_limits_a_remaining_website() {
-        let existing =
-            to_settings(&[(POLICY, &build_policy(&[("Allow", "*", "a/*")])), (WEBSITE, SITE)]);
-        let transfer = TransferPlan { overwrites: true, ..TransferPlan::default() };
-        for (wanted, writes) in
-            [(&[(WEBSITE, SITE)][..], &[][..]), (&[], &[(WEBSITE, None), (POLICY, None)])]
-        {
-            let mut source = build_restored_bucket(Treatment::Compare);
-            source.settings = to_settings(wanted);
-            assert_eq!(plan_settings(&source, &existing, None, &transfer).writes, writes);
-        }
-    }
-
-    #[test]
-    fn website_that_the_source_has_closed_is_named_or_removed() {
-        let kept = plan_for(&[], &[(WEBSITE, "<a/>")], false);
-        assert!(kept.writes.is_empty() && kept.notes.omissions.len() == 1, "{kept:?}");
-        assert_eq!(plan_for(&[], &[(WEBSITE, "<a/>")], true).writes, [(WEBSITE, None)]);
-    }
-
-    #[test]
-    fn website_is_removed_before_the_policy_that_limits_it() {
-        let plan = plan_for(&[], &[(POLICY, "{}"), (WEBSITE, "<a/>")], true);
-        assert_eq!(plan.writes, [(WEBSITE, None), (POLICY, None)]);
-    }
-
-    #[test]
-    fn deny_that_is_not_in_force_withholds_further_access() {
-        let deny = r#"{"Statement": {"Effect": "Deny", "Principal": "*"}}"#;
-        assert!(plan_for(&[(POLICY, deny)], &[], false).features.lacks_denial);
-        assert!(!plan_for(&[(POLICY, deny)], &[], true).features.lacks_denial);
-        assert!(!plan_for(&[(POLICY, deny)], &[(POLICY, deny)], false).features.lacks_denial);
-    }
-
-    #[test]
-    fn policy_that_names_an_unreadable_key_stays() {
-        let deny = |key: &str| {
-            let principal = serde_json::json!({ "AWS": format!("arn:aws:iam:::user/{key}") });
-            let policy =
-                serde_json::json!({ "Statement": { "Effect": "Deny", "Principal": principal } });
-            to_settings(&[(POLICY, &policy.to_string())])
-        };
-        let settings = deny("new");
-        let unreadable_keys = ["old".to_owned()].into();
-        let source = InventoryBucket { settings, unreadable_keys, ..Default::default() };
-        let transfer = &TransferPlan { overwrites: true, ..TransferPlan::default() };
-        let kept =
-            plan_settings(&source, &deny("old"), Some(&InventoryBucket::default()), transfer);
-        assert!(kept.writes.is_empty() && kept.features.lacks_denial, "{kept:?}");
-        assert_eq!(
-            plan_settings(&source, &deny("older"), Some(&InventoryBucket::default()), transfer)
-                .writes
-                .len(),
-            1
-        );
-    }
-
-    #[test]
-    fn restore_writes_only_the_settings_that_nobody_has_decided_against() {
-        use Treatment::*;
-        for (treatment, kind, present, has_objects, is_safe) in [
-            (Create, POLICY, None, true, true),
-            (Create, POLICY, Some("other"), true, false),
-            (Create, VERSIONING, Some("other"), true, true),
-            (Finish, POLICY, None, true, false),
-            (Finish, VERSIONING, Some("other"), true, true),
-            (Finish, NOTIFICATIONS, None, true, true),
-            (Finish, NOTIFICATIONS, Some("other"), true, false),
-            (Compare, LIFECYCLE, None, false, false),
-            (Compare, OBJECT_LOCK, None, false, true),
-            (Compare, OBJECT_LOCK, None, true, false),
-        ] {
-            let source = &build_restored_bucket(treatment);
-            let setting = SettingPair { source, kind, wanted: Some("wanted"), present };
-            let row = (treatment, kind.title(), present, has_objects);
-            assert_eq!(setting.is_safe_to_write(has_objects), is_safe, "{row:?}");
-        }
-    }
-
-    #[test]
-    fn versioning_is_suspended_after_the_copies() {
-        let suspended = "<Status>Suspended</Status>";
-        let plan = plan_for(&[(VERSIONING, suspended)], &[], true);
-        assert_eq!(plan.writes, [(VERSIONING, Some(VERSIONING_ENABLED.to_owned()))]);
-        assert!(
-            plan.features.keeps_versions && plan.deferred == [(VERSIONING, suspended.to_owned())]
-        );
-        let again = plan_for(&[(VERSIONING, suspended)], &[(VERSIONING, suspended)], true);
-        assert!(again.writes.is_empty() && !again.features.keeps_versions);
-    }
-}
+mod tests;

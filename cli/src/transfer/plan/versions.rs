@@ -67,7 +67,7 @@ fn match_in_order(
 /// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// A client of the cluster has written the key later than the source has.
+    /// A client of the cluster has written the key; for a restore, later than the source has.
     NewerInCluster,
     /// The cluster has the right current version, but lacks older ones. To get them in order, all
     /// versions would have to be appended again.
@@ -112,7 +112,11 @@ fn is_later_write(original: &VersionInfo, current: &VersionInfo) -> bool {
     };
     // Replacing an unencrypted copy by an encrypted one with the same data loses nothing.
     let lacks_only_encryption = original.has_data_of(current) && !original.is_copied_by(current);
-    is_from_client && original.listed.modified <= current.listed.modified && !lacks_only_encryption
+    // After the cutover, even an earlier write of a client is no outdated copy. A delete marker may
+    // be the copy of an import, so only its time tells.
+    let is_imported_over_object = original.listed.file.is_none() && !current.listed.is_marker;
+    let is_later = is_imported_over_object || original.listed.modified <= current.listed.modified;
+    is_from_client && is_later && !lacks_only_encryption
 }
 
 /// Whether somebody has undeleted or rewritten the key after the backup. The cluster's `current`
@@ -177,11 +181,16 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_write_of_a_client_stops_an_import() {
+    fn only_a_write_of_a_client_stops_an_import() {
         let original = build_versions("a", 5);
-        for (target, modified, is_newer) in
-            [("b", 9, false), ("B", 9, true), ("B", 1, false), ("a-", 9, true), ("A", 9, false)]
-        {
+        for (target, modified, is_newer) in [
+            ("b", 9, false),
+            ("B", 9, true),
+            ("B", 1, true),
+            ("b-", 1, false),
+            ("a-", 9, true),
+            ("A", 9, false),
+        ] {
             let conflict = judge(&original, &build_versions(target, modified), false);
             assert_eq!(conflict.is_some(), is_newer, "{target} {modified}");
         }

@@ -16,7 +16,7 @@ use crate::{
     failure::Failure,
     transfer::model::{
         grant::{Grant, Permissions},
-        inventory::{Inventory, InventoryBucket, InventoryKey},
+        inventory::{Inventory, InventoryKey, SourceBucket},
         setting::WEBSITE,
         source::ObjectSource,
     },
@@ -35,7 +35,7 @@ pub struct UnreadableItem {
 /// whose details the store refuses are returned separately.
 pub fn fetch_readable(
     client: &Client,
-    mut wants_bucket: impl FnMut(&InventoryBucket) -> bool,
+    mut wants_bucket: impl FnMut(&SourceBucket) -> bool,
 ) -> Result<(AdminResponses, Vec<UnreadableItem>), Failure> {
     let mut unreadable = Vec::new();
     let mut fetch_all = |noun: &str, items: &[Value], call, parameters: &[(&str, &str)]| {
@@ -54,9 +54,17 @@ pub fn fetch_readable(
         }
         Ok::<_, Failure>(answers)
     };
-    let keys = client.send_for_pages(Call::ListKeys, LIST_PAGE_SIZE)?;
+    // Only Mews tells the public access of a listed bucket. Its earlier releases refuse an ID as
+    // the offset of a page.
+    let first = client.send(Call::ListBuckets, &[], None)?;
+    let is_mews = as_list(&first).iter().any(|listed| listed["publicAccess"].is_object());
+    let pager = if is_mews { client.clone() } else { client.clone().with_pages_by_id() };
+    let mut buckets = match as_list(&first) {
+        all if all.len() < LIST_PAGE_SIZE => all.to_vec(),
+        _ => as_list(&pager.send_for_pages(Call::ListBuckets, LIST_PAGE_SIZE)?).to_vec(),
+    };
+    let keys = pager.send_for_pages(Call::ListKeys, LIST_PAGE_SIZE)?;
     let keys = fetch_all("key", as_list(&keys), Call::GetKeyInfo, &[("showSecretKey", "true")])?;
-    let mut buckets = as_list(&client.send_for_pages(Call::ListBuckets, LIST_PAGE_SIZE)?).to_vec();
     // Only the wanted buckets are fetched, because Garage spends tens of milliseconds on the token
     // of each request.
     buckets.retain(|listed| wants_bucket(&parse_listed_bucket(listed)));
@@ -92,7 +100,7 @@ impl AdminResponses {
     }
 
     /// Converts an answer to `GetBucketInfo`, and finds an access key for the bucket's objects.
-    fn parse_bucket(&self, info: &Value, store: &S3Store) -> InventoryBucket {
+    fn parse_bucket(&self, info: &Value, store: &S3Store) -> SourceBucket {
         let mut bucket = parse_bucket_info(info);
         // The objects are read with one of the store's own access keys. An owner is preferred,
         // because only an owner may read the settings, too.
@@ -113,7 +121,7 @@ impl AdminResponses {
     /// if its secret is unknown, or if it has no name for the bucket.
     fn open_with_grant(
         &self,
-        bucket: &InventoryBucket,
+        bucket: &SourceBucket,
         grant: &Grant,
         store: &S3Store,
     ) -> Option<S3Bucket> {
@@ -136,15 +144,16 @@ impl AdminResponses {
 }
 
 /// Converts an answer to `GetBucketInfo`. Of the settings, that answer only has the website.
-pub fn parse_bucket_info(info: &Value) -> InventoryBucket {
-    let mut bucket = InventoryBucket {
+pub fn parse_bucket_info(info: &Value) -> SourceBucket {
+    let mut bucket = SourceBucket {
         id: to_text(&info["id"]),
+        origin_id: Some(to_text(&info["id"])),
         aliases: to_strings(&info["globalAliases"]),
         grants: as_list(&info["keys"]).iter().map(parse_grant).collect(),
         max_size: info["quotas"]["maxSize"].as_u64(),
         max_objects: info["quotas"]["maxObjects"].as_u64(),
         objects: info["objects"].as_u64(),
-        ..InventoryBucket::default()
+        ..SourceBucket::default()
     };
     if info["publicRead"]["enabled"] == true {
         bucket.public_prefixes = Some(to_strings(&info["publicRead"]["prefixes"]));
@@ -155,17 +164,18 @@ pub fn parse_bucket_info(info: &Value) -> InventoryBucket {
 
 /// Converts an item in the answer to `ListBuckets`, which has only the ID and the names of a
 /// bucket.
-pub fn parse_listed_bucket(listed: &Value) -> InventoryBucket {
+pub fn parse_listed_bucket(listed: &Value) -> SourceBucket {
     let to_grant = |local: &Value| Grant {
         key: to_text(&local["accessKeyId"]),
         aliases: vec![to_text(&local["alias"])],
         ..Grant::default()
     };
-    InventoryBucket {
+    SourceBucket {
         id: to_text(&listed["id"]),
+        origin_id: Some(to_text(&listed["id"])),
         aliases: to_strings(&listed["globalAliases"]),
         grants: as_list(&listed["localAliases"]).iter().map(to_grant).collect(),
-        ..InventoryBucket::default()
+        ..SourceBucket::default()
     }
 }
 

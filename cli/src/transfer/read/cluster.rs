@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use mews_admin_api::{
-    api::BucketRecord,
+    api::{BucketRecord, ImportOrigin, Refusal},
     call::{self, Call},
 };
 
@@ -17,36 +17,72 @@ use super::{
 use crate::{
     admin::{Client, follow_pages, value::as_list},
     failure::Failure,
-    transfer::model::inventory::{Inventory, Purpose},
+    transfer::model::{
+        cluster::{ClusterBucket, ClusterInventory},
+        inventory::{Inventory, Purpose},
+    },
 };
 
 /// Reads the cluster's buckets with their settings, and its access keys without their secrets.
-pub fn fetch_inventory(client: &Client, purpose: Purpose) -> Result<Inventory, Failure> {
+pub fn fetch_inventory(client: &Client, purpose: Purpose) -> Result<ClusterInventory, Failure> {
     let keys = client.send_for_large_pages(Call::ListKeysInfo)?;
     let infos = client.send_for_large_pages(Call::ListBucketsInfo)?;
-    let mut records = fetch_bucket_records(client)?;
-    let mut inventory = Inventory { is_complete: true, ..Inventory::default() };
-    inventory.keys = as_list(&keys).iter().map(parse_key).collect();
-    for mut bucket in as_list(&infos).iter().map(parse_bucket_info) {
+    let mut records = fetch_bucket_records(client, purpose)?;
+    let keys = as_list(&keys).iter().map(parse_key).collect();
+    let mut inventory = ClusterInventory { keys, ..ClusterInventory::default() };
+    for mut bucket in as_list(&infos).iter().map(parse_bucket_info).map(ClusterBucket::from) {
         // A bucket without a record was deleted between the two lists.
-        let Some(record) = records.remove(&bucket.id) else { continue };
+        let Some((record, origin)) = records.remove(&bucket.id) else { continue };
         bucket.settings = convert_cluster_settings(&record, purpose);
         bucket.creator = record.creator;
+        bucket.origin = origin;
         inventory.buckets.push(bucket);
     }
     Ok(inventory)
 }
 
-/// The records of all buckets, by their IDs.
-pub fn fetch_bucket_records(client: &Client) -> Result<BTreeMap<String, BucketRecord>, Failure> {
+/// The records of buckets by their IDs, for an import with their origins.
+pub type BucketRecords = BTreeMap<String, (BucketRecord, Option<ImportOrigin>)>;
+
+pub fn fetch_bucket_records(client: &Client, purpose: Purpose) -> Result<BucketRecords, Failure> {
     let mut records = BTreeMap::new();
     follow_pages(|after: Option<String>| {
-        let query = Vec::from_iter(after.as_deref().map(|after| ("after", after)));
-        let page = client.fetch(call::ListBucketRecords, &query)?;
-        records.extend(page.buckets.into_iter().map(|record| (record.id.clone(), record)));
+        let mut query = Vec::from_iter(after.as_deref().map(|after| ("after", after)));
+        if !purpose.is_restore() {
+            query.push(("showOrigins", "true"));
+        }
+        let mut page = client.fetch(call::ListBucketRecords, &query).map_err(|failure| {
+            if purpose.is_restore() || !matches!(failure, Failure::Api { status: 400, .. }) {
+                return failure;
+            }
+            failure.map_reason(|it| format!("{it}. An import needs a node of 0.12.0 or later"))
+        })?;
+        for record in page.buckets {
+            let origin = page.import_origins.remove(&record.id);
+            records.insert(record.id.clone(), (record, origin));
+        }
         Ok(page.next)
     })?;
     Ok(records)
+}
+
+/// The IDs of those of the source's keys that the `cluster` has deleted.
+pub fn fetch_deleted_keys(
+    client: &Client,
+    source: &Inventory,
+    cluster: &ClusterInventory,
+) -> Result<Vec<String>, Failure> {
+    let mut deleted = Vec::new();
+    let missing = source.keys.iter().filter(|key| cluster.find_key(&key.id).is_none());
+    for key in missing.filter(|key| key.disabled_reason.is_none() && !key.id.is_empty()) {
+        match client.call(call::GetKeyInfo, &[("id", &key.id)]) {
+            Err(failure) if failure.is_refusal(Refusal::DeletedKey) => deleted.push(key.id.clone()),
+            // The plan reports an ID that Mews refuses.
+            Ok(_) | Err(Failure::Api { status: 400 | 404, .. }) => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(deleted)
 }
 
 /// Adds its secret to each access key of `target`, the cluster, that `source` has as well. The plan
@@ -54,7 +90,7 @@ pub fn fetch_bucket_records(client: &Client) -> Result<BTreeMap<String, BucketRe
 pub fn fetch_secrets(
     client: &Client,
     source: &Inventory,
-    target: &mut Inventory,
+    target: &mut ClusterInventory,
 ) -> Result<(), Failure> {
     for key in &source.keys {
         // A restore has taken a key without a secret from the cluster itself, only to give it its

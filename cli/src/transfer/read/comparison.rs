@@ -9,15 +9,11 @@
 use super::{
     folder::{self, FileKeys},
     listing::{ListedKey, Listing},
-    records::{RecordListing, find_origin, look_up_records},
+    records::{RecordListing, look_up_records},
 };
 use crate::{
     client::{S3Bucket, S3Connection},
-    transfer::model::{
-        census::Census,
-        source::ObjectSource,
-        version::{KeyVersions, ListedVersion},
-    },
+    transfer::model::{source::ObjectSource, version::KeyVersions},
 };
 
 enum SourceKeys<'a> {
@@ -50,7 +46,6 @@ pub struct Comparison<'a> {
     next_target: Option<ListedKey>,
     /// The last key of the cluster that was returned.
     passed_key: String,
-    census: Census,
 }
 
 impl<'a> Comparison<'a> {
@@ -82,28 +77,11 @@ impl<'a> Comparison<'a> {
             next_source: None,
             next_target: None,
             passed_key: String::new(),
-            census: Census::default(),
         })
     }
 
     /// The next key of either side, with its versions on both sides. `None` after the last key.
     pub async fn next_key_versions(&mut self) -> Result<Option<KeyVersions>, ListingError> {
-        let Some(listed) = self.pair_next_key().await? else { return Ok(None) };
-        self.census.source_keys += u64::from(!listed.source.is_empty());
-        let has_copy = |original| listed.target.iter().any(|copy| has_content_of(copy, original));
-        if !self.census.has_common_object {
-            self.census.has_common_object = listed.source.iter().any(has_copy);
-        }
-        Ok(Some(listed))
-    }
-
-    /// The census of the keys so far.
-    pub fn into_census(self) -> Census {
-        let client_write = self.target.and_then(|keys| keys.listing.client_write);
-        Census { client_write, ..self.census }
-    }
-
-    async fn pair_next_key(&mut self) -> Result<Option<KeyVersions>, ListingError> {
         self.read_ahead().await?;
         let source_key = self.next_source.as_ref().map(|(key, _)| key);
         let comes_first = |(key, _): &mut ListedKey| source_key.is_none_or(|other| *key <= *other);
@@ -141,14 +119,6 @@ impl<'a> Comparison<'a> {
         }
         Ok(())
     }
-}
-
-/// Whether the listings show that `copy` has the bytes of `original`, which is not empty.
-fn has_content_of(copy: &ListedVersion, original: &ListedVersion) -> bool {
-    let origin = || copy.record.as_deref().and_then(find_origin);
-    original.size > 0
-        && copy.size == original.size
-        && (copy.etag == original.etag || origin() == Some(original.etag.as_bytes()))
 }
 
 #[cfg(test)]

@@ -34,6 +34,10 @@ pub fn select_version(parameters: &str, id: Option<&str>) -> String {
     format!("{parameters}{separator}versionId={}", uri_encode(id, false))
 }
 
+/// Mews must not leave the type out as well, because browsers would then run any uploaded HTML.
+const UNTYPED: &str = "without a Content-Type, which browsers guess at the old website; here, they \
+                       download the object. Upload it again with a type";
+
 /// The result of reading a version.
 #[derive(Debug)]
 pub enum Inspection {
@@ -87,6 +91,9 @@ impl Inspector<'_> {
             (200, Some(size)) => {
                 info.listed.size = size;
                 parse_head(&mut info, head, self.key);
+                if self.features.serves_untyped && head.header("content-type").is_none() {
+                    info.losses.push(UNTYPED.to_owned());
+                }
                 info.attributes.tags = self.read_tags(&mut info, head, listed_tags).await?;
                 self.read_protection(&mut info, head).await?;
                 return Ok(Inspection::Found(info.into()));

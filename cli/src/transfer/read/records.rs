@@ -32,9 +32,6 @@ pub struct RecordListing<'a> {
     entries: VecDeque<(String, Option<ObjectRecord>)>,
     /// The further parameters for the next page; `None` after the last page.
     next_query: Option<String>,
-    /// The first key so far with a version that has a damaged record, or no mark of an import. It
-    /// covers older versions even in a listing of current objects.
-    pub client_write: Option<String>,
 }
 
 impl<'a> RecordListing<'a> {
@@ -52,7 +49,6 @@ impl<'a> RecordListing<'a> {
             base_query,
             entries: VecDeque::new(),
             next_query: Some(String::new()),
-            client_write: None,
         }
     }
 
@@ -109,11 +105,6 @@ impl<'a> RecordListing<'a> {
             let damaged = page.damaged.into_iter().map(|key| (key, None));
             let mut entries: Vec<_> = sound.chain(damaged).collect();
             entries.sort_by(|(one, _), (other, _)| one.cmp(other));
-            if self.client_write.is_none() {
-                let written =
-                    entries.iter().find(|(_, record)| may_be_from_client(record.as_ref()));
-                self.client_write = written.map(|(key, _)| key.clone());
-            }
             self.entries = entries.into();
             self.next_query = page.next.map(|next| format!("&after={}", uri_encode(&next, false)));
         }

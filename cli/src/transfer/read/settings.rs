@@ -15,7 +15,7 @@ use crate::{
     client::{S3Bucket, S3Connection, S3Request},
     transfer::model::{
         attributes::parse_acl,
-        inventory::{InventoryBucket, Purpose},
+        inventory::{Purpose, SourceBucket},
         notes::Notes,
         setting::{
             ACL, CORS, ENCRYPTION, LIFECYCLE, OBJECT_LOCK, POLICY, Setting, SettingKind, TAGS,
@@ -106,7 +106,7 @@ pub fn convert_cluster_settings(record: &BucketRecord, purpose: Purpose) -> Vec<
 /// Reads these kinds of settings from a bucket of another store into `bucket`, and notes each that
 /// cannot be read or imported. The answers also show whether objects can have tags, locks and ACLs.
 pub fn read_from_source(
-    bucket: &mut InventoryBucket,
+    bucket: &mut SourceBucket,
     s3_bucket: &S3Bucket,
     kinds: &[SettingKind],
 ) -> Result<(), String> {

@@ -95,7 +95,8 @@ fn write_of_a_client_stops_all_deletions_even_behind_a_delete_marker() {
     for request in ["PUT new", "DELETE new"] {
         send_with(&import.target, request, &[], "");
         let summary = parse_incomplete(&import.run_minio_import(&DELETE));
-        assert_omitted(&summary, &["a client has written to it in the cluster (new)"]);
+        assert_omitted(&summary, &["not deleted: 1 object (expired)"]);
+        assert!(summary["notes"].to_string().contains("client has written conformance/new"));
         assert_eq!(signed::get(&import.target, "expired").status, 200);
     }
 }
@@ -133,4 +134,27 @@ fn all_versions_of_a_purged_key_go_except_for_locked_ones() {
     assert_omitted(&summary, &["locked in the cluster: 1 object (held)"]);
     assert_eq!(summary["deleted"], 3, "{summary}");
     assert_eq!(list_keys(target), ["held", "kept", "marked", "marked"]);
+}
+
+#[test]
+fn deletion_under_suspended_versioning_destroys_a_version_only_with_delete() {
+    let stores = start_empty();
+    let ImportPair { source, target } = &stores;
+    enable_versioning(source);
+    send_with(source, "PUT versioned", &[], "has an ID");
+    let suspended = "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>";
+    send_with(source, "PUT ?versioning=", &[], suspended);
+    stores.import_all();
+    send_with(source, "PUT null", &[], "has none");
+    stores.import_all();
+    for key in ["null", "versioned"] {
+        send_with(source, &format!("DELETE {key}"), &[], "");
+    }
+    let read_both = || ["null", "versioned"].map(|key| signed::get(target, key).status);
+    let import = ["--bucket", BUCKET, "--yes", "--json"];
+    assert_omitted(&parse_incomplete(&stores.import_s3(&import)), &["1 object (null)"]);
+    assert_eq!(read_both(), [200, 404]);
+    parse_summary(&stores.import_s3(&[&import[..], &["--delete"]].concat()));
+    assert_eq!(read_both(), [404, 404]);
+    assert_eq!(list_keys(target), list_keys(source));
 }

@@ -173,7 +173,7 @@ fn server_settings_of_minio_become_bucket_settings() {
 }
 
 #[test]
-fn surplus_in_the_count_of_minio_fails_only_the_verification() {
+fn count_of_minio_fails_only_the_verification_unless_it_proves_the_listing() {
     let import = MockImport::start_minio();
     for key in ["cat.jpg", "excluded"] {
         import.put_object(key, MockObject::with_parts(&["content"]));
@@ -186,10 +186,17 @@ fn surplus_in_the_count_of_minio_fails_only_the_verification() {
         });
         import.put_answer("GET /minio/admin/v3/datausageinfo", "", &usage.to_string());
     };
-    for mode in ["--yes", "--verify"] {
-        assert!(parse_summary(&run(mode))["notes"].to_string().contains("gives no count"));
-    }
+    let set_drives = |count: usize| {
+        let info = serde_json::json!({ "servers": [{ "drives": vec![(); count] }] });
+        import.put_answer("GET /minio/admin/v3/info", "", &info.to_string());
+    };
+    set_drives(1);
+    assert!(parse_summary(&run("--yes"))["notes"].to_string().contains("go unnoticed"));
+    assert_omitted(&parse_incomplete(&run("--verify")), &["would go unnoticed"]);
     set_count(2);
+    set_drives(4);
+    assert_omitted(&parse_incomplete(&run("--verify")), &["xl.meta"]);
+    set_drives(1);
     assert!(!parse_summary(&run("--verify"))["notes"].to_string().contains("MinIO"));
     set_count(3);
     let surplus = "lists 2 of the 3 keys that it counted at 2026-05-01T10:00:00Z";
