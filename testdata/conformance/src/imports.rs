@@ -8,6 +8,7 @@ mod mock;
 mod odd_source;
 mod quotas;
 mod requests;
+mod stories;
 
 use std::{
     path::Path,

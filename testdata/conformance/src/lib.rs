@@ -58,6 +58,7 @@ mod kill9;
 mod lifecycle;
 mod metrics;
 mod programs;
+mod seeds;
 mod shared;
 mod signed;
 mod slow_clients;

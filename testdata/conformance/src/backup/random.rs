@@ -27,7 +27,7 @@ mod ordinary;
 mod owner;
 mod planted;
 mod preload;
-pub(super) mod proxy;
+pub(crate) mod proxy;
 mod restores;
 mod run;
 mod seeds;
@@ -37,7 +37,6 @@ mod world;
 
 use std::{
     assert_matches,
-    ops::Range,
     process::{Command, Stdio},
     sync::atomic::{AtomicBool, Ordering},
     thread,
@@ -50,7 +49,10 @@ use super::{
     Site,
     store::{Bucket, dump_store},
 };
-use crate::programs;
+use crate::{
+    programs,
+    seeds::{Dice, read_seeds},
+};
 
 const BUCKETS: [&str; 4] = ["plain", "versioned", "suspended", "locked"];
 
@@ -143,17 +145,7 @@ const SETTINGS: [(&str, &str, &str); 7] = [
     ),
 ];
 
-/// SplitMix64.
-struct Dice(u64);
-
 impl Dice {
-    fn roll(&mut self, sides: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % sides as u64) as usize
-    }
-
     fn draw_key(&mut self) -> String {
         match ODD_KEYS.get(self.roll(ODD_KEYS.len() + 2)) {
             Some(key) => (*key).to_owned(),
@@ -309,13 +301,6 @@ pub fn check_seed(seed: u64, disk: &std::path::Path) {
     assert_restores(&export, &[], &last, dice);
 }
 
-/// The seeds of `BACKUP_SEEDS=FIRST..END`.
-fn read_chosen_seeds() -> Option<Range<u64>> {
-    let seeds = std::env::var("BACKUP_SEEDS").ok()?;
-    let (first, end) = seeds.split_once("..").expect("FIRST..END");
-    Some(first.parse().expect("a number")..end.parse().expect("a number"))
-}
-
 #[test]
 #[ignore = "left to .ci/run"]
 fn random_store_is_restored_exactly_from_its_backup_and_its_export() {
@@ -325,7 +310,7 @@ fn random_store_is_restored_exactly_from_its_backup_and_its_export() {
 #[test]
 #[ignore = "slow"]
 fn further_random_stores_are_restored_exactly() {
-    for seed in read_chosen_seeds().unwrap_or(2..4) {
+    for seed in read_seeds("BACKUP_SEEDS").unwrap_or(2..4) {
         check_seed(seed, tempfile::tempdir().expect("a folder").path());
     }
 }

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use super::{
     checks::{self, Violation},
     owner::VERSIONING,
-    read_chosen_seeds,
     story::{Event, Step, Story},
     world::ONE_DAY_RULE,
 };
+use crate::seeds::read_seeds;
 
 const DAYS: usize = 5;
 
@@ -157,7 +157,7 @@ impl Story {
 }
 
 fn assert_no_question(play: fn(&mut Story) -> Result<(), Violation>) {
-    for seed in read_chosen_seeds().unwrap_or(1..2) {
+    for seed in read_seeds("BACKUP_SEEDS").unwrap_or(1..2) {
         let mut story = Story::begin(seed, None);
         if let Err(violation) = play(&mut story) {
             panic!("seed {seed}: {:?}: {}", violation.property, violation.text);

@@ -1,20 +1,11 @@
 //! Deals stories from seeds: a few chapters, with further steps between theirs.
 
-use std::{
-    collections::BTreeSet,
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::{
-        Mutex,
-        atomic::{AtomicUsize, Ordering},
-    },
-    thread,
-};
+use std::collections::BTreeSet;
 
 use super::{
     Dice,
     access::Mandate,
     chapters::{CHAPTERS, Chapter, EMPTIED_BUCKET, FULL_DISK, KILLED_RUN, LONG_JUMP, SHORT_JUMP},
-    read_chosen_seeds,
     story::{
         Action::*,
         BUCKETS, Event, Scope,
@@ -22,14 +13,12 @@ use super::{
         Story, Twist,
     },
 };
+use crate::seeds::{play_all, read_seeds};
 
 const CHAPTERS_PER_STORY: usize = 2;
 
 /// A *round* is a range of seeds that begins at a multiple of this number. It has each chapter.
 const STORIES_PER_ROUND: usize = CHAPTERS.len().div_ceil(CHAPTERS_PER_STORY);
-
-/// More than one, because a story often waits, as for a node to notice its clock.
-const STORIES_PER_CORE: usize = 3;
 
 /// They may precede any step.
 const SURPRISES: &[Step] = &[
@@ -65,35 +54,6 @@ fn play_steps(name: &str, story: &mut Story, steps: &[Step]) {
             panic!("{name}: {:?}: {}", violation.property, violation.text);
         }
     }
-}
-
-/// Plays a story for each input, several at a time, and fails with all that have failed.
-fn play_all<T: Sync>(inputs: &[T], play: impl Fn(&T) -> Story + Sync) -> BTreeSet<Event> {
-    let next = AtomicUsize::new(0);
-    let events = Mutex::new(BTreeSet::new());
-    let failures = Mutex::new(Vec::new());
-    let play_rest = || {
-        while let Some(input) = inputs.get(next.fetch_add(1, Ordering::Relaxed)) {
-            match catch_unwind(AssertUnwindSafe(|| play(input).events)) {
-                Ok(found) => events.lock().expect("no story panics with the lock").extend(found),
-                Err(panic) => {
-                    let text = panic.downcast::<String>().map_or("a panic".to_owned(), |it| *it);
-                    failures.lock().expect("no story panics with the lock").push(text);
-                }
-            }
-        }
-    };
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    thread::scope(|scope| {
-        for _ in 0..cores * STORIES_PER_CORE {
-            scope.spawn(play_rest);
-        }
-    });
-    let failures = failures.into_inner().expect("no story panics with the lock");
-    let failed = failures.len();
-    let all = inputs.len();
-    assert!(failures.is_empty(), "{failed} of {all} stories fail:\n{}", failures.join("\n"));
-    events.into_inner().expect("no story panics with the lock")
 }
 
 /// Each round shuffles the chapters anew, and deals them to its seeds.
@@ -164,8 +124,9 @@ fn each_chapter_holds_by_itself() {
         let mut story = Story::begin(1, None);
         story.log.add(format!("== {}", chapter.name));
         play_steps(chapter.name, &mut story, &chapter.list_steps());
-        story
+        story.events
     });
+    let events = BTreeSet::from_iter(events.into_iter().flatten());
     let lacking: Vec<_> = list_expected_events().difference(&events).copied().collect();
     assert!(lacking.is_empty(), "no chapter has {lacking:?}");
 }
@@ -173,8 +134,8 @@ fn each_chapter_holds_by_itself() {
 #[test]
 #[ignore = "slow"]
 fn backup_and_restore_hold_against_an_owner_and_a_world() {
-    let seeds = read_chosen_seeds().unwrap_or(0..STORIES_PER_ROUND as u64);
-    play_all(&Vec::from_iter(seeds), |seed| play_seed(*seed));
+    let seeds = read_seeds("BACKUP_SEEDS").unwrap_or(0..STORIES_PER_ROUND as u64);
+    play_all(&Vec::from_iter(seeds), |seed| drop(play_seed(*seed)));
 }
 
 #[test]
