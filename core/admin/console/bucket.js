@@ -56,7 +56,7 @@ function keys(context, bucket) {
     { label: "Permissions", cell: (key) => h("span", { class: "row" }, grantButtons(context, key, bucket, key)) },
   ];
   const add = () => addGrant(context, { bucket });
-  const ways = bucket.ways.filter(({ who }) => who === "key" || who === "permittedKeys");
+  const ways = bucket.ways.filter(({ who }) => ["key", "keysById", "permittedKeys"].includes(who));
   const empty = ways.length > 0 ? "No access keys have permissions on this bucket." : "No access keys have access to this bucket yet.";
   return section("Access keys", table(columns, bucket.keys, { empty }),
     ways.length > 0 && [h("p", {}, "Apart from permissions:"), h("ul", {}, ways.map(({ text }) => h("li", {}, text)))],

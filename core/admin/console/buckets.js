@@ -44,7 +44,7 @@ export function audience(bucket) {
     if (isOpenTo("everyKey")) return badge("open to every key", "warning");
     const hasObjectAcls = ways.some(({ setting }) => setting === "objectAcl");
     return [badge("private"), hasObjectAcls && h("small", { class: "hint block" }, "except objects with a public ACL"),
-      (isOpenTo("key") || isOpenTo("permittedKeys")) && h("small", { class: "hint block" }, "some keys by policy")];
+      ["key", "keysById", "permittedKeys"].some(isOpenTo) && h("small", { class: "hint block" }, "some keys by policy")];
   }
   if (openings.length > 1) return badge("public", "warning");
   if (openings[0].setting === "website") return badge("public as a website", "warning");

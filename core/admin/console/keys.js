@@ -178,7 +178,7 @@ function loadTraffic(context, keys) {
 
 /** The ways in which a key has access without a permission, apart from those that need no key. */
 function listWays(key, buckets) {
-  const isOwn = (bucket) => ({ who, accessKeyId, setting }) => (who === "everyKey" && setting !== "objectAcl") || accessKeyId === key.accessKeyId
+  const isOwn = (bucket) => ({ who, accessKeyId, setting }) => (who === "everyKey" && setting !== "objectAcl") || who === "keysById" || accessKeyId === key.accessKeyId
     || (who === "permittedKeys" && key.buckets.some(({ id }) => id === bucket.id));
   return buckets.flatMap((bucket) => bucket.ways.filter(isOwn(bucket))
     .map(({ text }) => h("li", {}, link(bucketName(bucket), `#/bucket/${bucket.id}`), `: ${text}`)));

@@ -81,7 +81,8 @@ pub(super) async fn list_ways_of_key(
 fn convert_way(way: &Way, text: String) -> api::AccessWay {
     let (who, access_key_id) = match &way.who {
         Who::Anybody => (Grantee::Anybody, None),
-        Who::EveryKey | Who::KeysById => (Grantee::EveryKey, None),
+        Who::EveryKey => (Grantee::EveryKey, None),
+        Who::KeysById => (Grantee::KeysById, None),
         Who::Key(id) => (Grantee::Key, Some(id.clone())),
         Who::PermittedKeys => (Grantee::PermittedKeys, None),
     };

@@ -137,19 +137,19 @@ pub fn summarize_access(bucket: &ListBucketsResponseItem) -> String {
     }
     if grantees.contains(&Grantee::EveryKey) {
         summary.push_str("; open to every key");
-    } else if grantees.contains(&Grantee::Key) || grantees.contains(&Grantee::PermittedKeys) {
+    } else if grantees.iter().any(|who| *who != Grantee::Anybody) {
         summary.push_str("; some keys by policy");
     }
     summary
 }
 
 pub const OBJECT_ACL_FOOTNOTE: &str = "* except objects with a public ACL of their own. To ignore \
-                                       these: mews bucket public BUCKET --off --all";
+                                       these in a bucket with that mark: mews bucket public BUCKET --off --all";
 
 /// Whether a bucket that is not public may have objects that their own ACL shares.
 pub fn needs_footnote(bucket: &ListBucketsResponseItem) -> bool {
-    !bucket.public_access.is_public
-        && bucket.ways.iter().any(|way| way.setting == AccessSetting::ObjectAcl)
+    let has_way = bucket.ways.iter().any(|way| way.setting == AccessSetting::ObjectAcl);
+    !bucket.public_access.is_public && (has_way || bucket.public_access.object_acls)
 }
 
 /// For `bucket info`: whether the bucket is public, and then each way that this does not tell.
@@ -170,6 +170,9 @@ pub fn list_access_rows(bucket: &GetBucketInfoResponse) -> Vec<Vec<String>> {
     let is_told = |way: &AccessWay| match way.setting {
         AccessSetting::Policy => false,
         AccessSetting::ObjectAcl => tells_object_acls,
+        AccessSetting::Acl if access.openings.iter().any(|it| it.setting == "acl") => {
+            !way.is_limited
+        }
         AccessSetting::Prefixes | AccessSetting::Acl | AccessSetting::Website => {
             way.who == Grantee::Anybody && !way.is_limited
         }

@@ -213,7 +213,7 @@ mod tests {
     fn no_key_is_deleted_while_a_clock_may_be_wrong() {
         for code in ["clock-skew", "clock-jump"] {
             let (result, ids) = delete_expired(vec![answer_keys(&["a"]), answer_status(code)]);
-            let message = result.err().expect("a failure").to_string();
+            let message = result.expect_err("a failure").to_string();
             assert!(message.contains(code) && ids.is_empty(), "{message}: {ids:?}");
         }
     }

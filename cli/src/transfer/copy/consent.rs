@@ -33,24 +33,27 @@ pub fn find_present_attributes(target: &[VersionInfo]) -> Attributes {
 }
 
 /// Limits the ACL and the tags of a version before it is copied. `target` has the versions of the
-/// key in the cluster.
+/// key in the cluster. Returns false if no tags are safe, so that the version must be withheld.
 pub fn limit_new_copy(
     worker: &mut KeyWorker<'_>,
     key: &str,
     version: &mut VersionInfo,
     target: &[VersionInfo],
-) {
+) -> bool {
     if version.listed.is_marker {
-        return;
+        return true;
     }
     let review = &worker.pair.access_review;
     let present = find_present_attributes(target);
     if review.gives_access_by_tags(key, &version.attributes, &present) && !admit_tags(worker, key) {
-        version.attributes.tags =
-            review.replace_deciding_tags(&version.attributes.tags, &present.tags);
+        let Some(tags) = review.choose_safe_tags(key, &version.attributes, &present) else {
+            worker.record_finding(|tally| tally.withheld_objects.add(key));
+            return false;
+        };
+        version.attributes.tags = tags;
     }
     if version.attributes.acl.is_none() {
-        return;
+        return true;
     }
     // If the cluster has the same data with the same ACL, as behind a delete marker, nobody gains
     // access.
@@ -60,6 +63,7 @@ pub fn limit_new_copy(
     if !admit_acl(worker, key, is_shared_already) {
         version.attributes.acl = None;
     }
+    true
 }
 
 /// The attributes of a copy that the cluster has already. Further access depends on the user's

@@ -267,7 +267,10 @@ async fn append_versions(
             };
             (version, opened) = complete;
         }
-        limit_new_copy(worker, key, &mut version, target);
+        // The tags of a provisional version are known only now.
+        if !limit_new_copy(worker, key, &mut version, target) {
+            return Ok(());
+        }
         if worker.mode == SyncMode::Copy {
             let replaces = current_etag.as_deref();
             match copy_version(&mut worker.copier, key, &version, replaces, opened).await {

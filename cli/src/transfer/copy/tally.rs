@@ -123,7 +123,9 @@ impl Tally {
         }
         if self.withheld_objects.count > 0 {
             let objects = &self.withheld_objects;
-            notes.withhold_access(format!("copy {objects}, which would become public"));
+            notes.withhold_access(format!(
+                "copy {objects}, which would become public or get further readers"
+            ));
         }
         if self.withheld_acls.count > 0 {
             notes.withhold_access(format!("the public ACL of {}", self.withheld_acls));

@@ -68,6 +68,9 @@ impl AccessReview {
         present: &Attributes,
     ) -> bool {
         let Some(TagRules { of_bucket, of_policy }) = &self.tag_rules else { return false };
+        if of_policy.list_deciding_tags().all(|it| wanted.tags.get(it) == present.tags.get(it)) {
+            return false;
+        }
         [(of_bucket, wanted.acl.or(present.acl)), (of_policy, None)].iter().any(|(readers, acl)| {
             let object = Object { acl: acl.unwrap_or_default(), ..describe_object(key, present) };
             let after = readers.narrow(Object { tags: &wanted.tags, ..object });
@@ -87,15 +90,47 @@ impl AccessReview {
         tags
     }
 
-    /// Whether a version must not be restored, because it would be more public than in the backup.
-    /// `present` has the attributes of the object that it replaces.
+    /// The tags of a new copy of `original` that has no consent to further access. Nobody gains by
+    /// them, compared with the `present` object and with the original. `None` if there are no such
+    /// tags.
+    ///
+    /// The present values alone would not do: they may be a thief's, or lack the tag of a `Deny`.
+    pub fn choose_safe_tags(
+        &self,
+        key: &str,
+        original: &Attributes,
+        present: &Attributes,
+    ) -> Option<Tags> {
+        let exceeds = |tags: &Tags, other: &Attributes| {
+            let copy = Attributes { tags: tags.clone(), ..original.clone() };
+            self.gives_access_by_tags(key, &copy, other)
+        };
+        let keep_harmless_values = |base: &Tags| {
+            let mut tags = self.replace_deciding_tags(&original.tags, base);
+            for (name, value) in &original.tags {
+                let mut closer = tags.clone();
+                if closer.insert(name.clone(), value.clone()).as_ref() != Some(value)
+                    && !exceeds(&closer, present)
+                {
+                    tags = closer;
+                }
+            }
+            tags
+        };
+        let no_tags = Tags::new();
+        let mut choices = [&present.tags, &no_tags].into_iter().map(keep_harmless_values);
+        choices.find(|tags| !exceeds(tags, present) && !exceeds(tags, original))
+    }
+
+    /// Whether a version must not be copied, because it would be more public than in the backup, or
+    /// because it has no [safe tags](Self::choose_safe_tags). `present` has the attributes of the
+    /// object that it replaces.
     pub fn withholds_version(
         &self,
         key: &str,
         version: &VersionInfo,
         present: &Attributes,
     ) -> bool {
-        let (Some(limit), Some(outcome)) = (&self.limit, &self.outcome) else { return false };
         if version.listed.is_marker {
             return false;
         }
@@ -104,9 +139,11 @@ impl AccessReview {
         if self.lacks_consent {
             copy.acl = None;
             if self.gives_access_by_tags(key, original, present) {
-                copy.tags = self.replace_deciding_tags(&original.tags, &present.tags);
+                let Some(tags) = self.choose_safe_tags(key, original, present) else { return true };
+                copy.tags = tags;
             }
         }
+        let (Some(limit), Some(outcome)) = (&self.limit, &self.outcome) else { return false };
         let before = limit.narrow(describe_object(key, original));
         !outcome.narrow(describe_object(key, &copy)).list_public_gains(&before).is_empty()
     }
@@ -191,20 +228,35 @@ mod tests {
     }
 
     #[test]
-    fn object_is_withheld_if_the_present_tags_would_publish_it() {
-        // The backup's tag would give a key access, and the present one is a thief's.
-        let mut for_key = build_statement("Allow", "GK1", "*");
-        for_key["Condition"] = json!({ "StringEquals": { "s3:ExistingObjectTag/team": "yes" } });
-        let mut public = build_statement("Allow", "*", "*");
-        public["Condition"] = json!({ "StringEquals": { "s3:ExistingObjectTag/public": "yes" } });
-        for_key["Action"] = json!("s3:GetObjectVersion");
-        let policy = json!({ "Statement": [for_key, public] }).to_string();
+    fn copy_without_consent_gets_no_tags_by_which_anybody_gains() {
+        let rules = [
+            ("Allow", "alice", "audit"),
+            ("Allow", "carol", "thief"),
+            ("Deny", "bob", "secret"),
+            ("Allow", "alice", "both"),
+            ("Deny", "bob", "both"),
+        ];
+        let statements = rules.map(|(effect, key, tag)| {
+            let mut statement = build_statement(effect, key, "*");
+            let condition = format!("s3:ExistingObjectTag/{tag}");
+            statement["Condition"] = json!({ "StringEquals": { condition: "yes" } });
+            statement
+        });
+        let policy = json!({ "Statement": statements }).to_string();
         let bucket = AccessSettings::from_document(POLICY, &policy);
-        let review = review_restore(&bucket, &bucket);
-        let version =
-            VersionInfo { attributes: tag_with(&[("team", "yes")]), ..Default::default() };
-        assert!(review.withholds_version("a", &version, &tag_with(&[("public", "yes")])));
-        assert!(!review.withholds_version("a", &version, &tag_with(&[])));
+        let review = AccessReview { limit: None, ..review_restore(&bucket, &bucket) };
+        let tag = |names: &[&str]| tag_with(&Vec::from_iter(names.iter().map(|it| (*it, "yes"))));
+        for (original, present, expected) in [
+            (&["audit", "secret", "colour"][..], &[][..], Some(&["secret", "colour"][..])),
+            (&["audit"], &["thief"], Some(&[])),
+            (&["both"], &[], None),
+        ] {
+            let [original, present] = [original, present].map(tag);
+            let chosen = review.choose_safe_tags("a", &original, &present);
+            assert_eq!(chosen, expected.map(|names| tag(names).tags), "{original:?}");
+            let version = VersionInfo { attributes: original, ..VersionInfo::default() };
+            assert_eq!(review.withholds_version("a", &version, &present), expected.is_none());
+        }
     }
 
     #[test]

@@ -134,13 +134,15 @@ pub struct AccessWay {
     pub text: String,
 }
 
-/// `anybody` needs no access key. `permittedKeys` have some permission for the bucket.
+/// `anybody` needs no access key. `keysById` is every key, but only for names that contain its ID.
+/// `permittedKeys` have some permission for the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum Grantee {
     Anybody,
     EveryKey,
+    KeysById,
     Key,
     PermittedKeys,
 }

@@ -76,7 +76,7 @@ impl PublicAccess {
         if is_open_to(Who::Anybody, WaySetting::Prefixes) {
             settings.extend(row.public_read.value.clone().map(PublicSetting::Prefixes));
         }
-        if is_open_to(Who::Anybody, WaySetting::Policy) && policy::is_public(row) == Some(true) {
+        if allows_unsigned && !is_restricted(row) && policy::is_public(row) == Some(true) {
             settings.push(PublicSetting::Policy);
         }
         let acl = row.acl.value;

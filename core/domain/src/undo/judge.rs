@@ -121,7 +121,8 @@ fn list_openings(candidate: &Candidate, arrival: &Arrival<'_>) -> Vec<String> {
     if arrival.is_foreign {
         openings.push("the access keys of the other bucket can read all its objects".to_owned());
     }
-    if !after.list_gains(&present.narrow(last)).is_empty() {
+    let newest = Object { tags: &candidate.newest_tags, ..last };
+    if !after.list_gains(&present.narrow(newest)).is_empty() {
         openings.push("the policy depends on tags, and earlier tags would be restored".to_owned());
     }
     if arrival.is_undated && after.may_be_public() {

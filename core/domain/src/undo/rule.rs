@@ -97,9 +97,12 @@ pub struct Candidate {
     /// [`Rule::as_deleted`], from before its deletion.
     pub sighting: Sighting,
     pub audience: Audience,
-    /// The tags that the version had last, which may be newer than those with which it returns. If
-    /// the bucket's policy depends on tags, the newer ones may have kept the object private.
+    /// The tags that the version had last with its [`Audience`]. They may be newer than those with
+    /// which it returns.
     pub last_tags: Tags,
+    /// The newest tags of any copy. If the bucket's policy depends on tags, they may have kept the
+    /// object private.
+    pub newest_tags: Tags,
 }
 
 /// The row of the bucket that tells who could read a version.
@@ -477,7 +480,9 @@ impl Rule<'_> {
         let seen_tags = seen_by_audience.map(|copy| &copy.row.attrs.tags).max_by_key(|it| it.at);
         let later_tags = seen_tags.filter(|seen| seen.at > attrs.tags.at);
         let last_tags = later_tags.unwrap_or(&attrs.tags).value.clone();
-        Box::new(Candidate { sighting, audience, last_tags })
+        let newest = copies().map(|copy| &copy.row.attrs.tags).max_by_key(|it| it.at);
+        let newest_tags = newest.unwrap_or(&attrs.tags).value.clone();
+        Box::new(Candidate { sighting, audience, last_tags, newest_tags })
     }
 
     /// The last value from before the time, or else the first. Tags and ACL are dated separately,

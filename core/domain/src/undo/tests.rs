@@ -354,14 +354,13 @@ fn earlier_tags_are_withheld_only_if_they_give_access() {
         );
         let row = BucketRow { policy: set(Some(policy)), ..BucketRow::default() };
         let mut candidate = Case::new(vec![(Snapshot(1), put_at(10))]).find_candidate();
-        candidate.last_tags = tags(last);
+        // The tags may have changed after the snapshot, which then has the returning ones.
+        candidate.newest_tags = tags(last);
         candidate.sighting.row.attrs.tags = set(tags(returning));
-        for then in [Some(&row), None] {
-            assert_eq!(
-                is_exposed(&candidate, then, &row),
-                is_opened,
-                "{effect} {last} {returning}"
-            );
+        for (then, seen) in [(Some(&row), last), (Some(&row), returning), (None, last)] {
+            candidate.last_tags = tags(seen);
+            let case = format!("{effect} {last} {returning} {seen}");
+            assert_eq!(is_exposed(&candidate, then, &row), is_opened, "{case}");
         }
     }
 }

@@ -162,7 +162,8 @@ impl Readers {
         let permission =
             if has_permission { Permission::ForOtherActions } else { Permission::None };
         let key = Requester { sender: Sender::Key(id), permission };
-        self.collect_ways(&[key])
+        // The holder of a key can send unsigned requests too, which alone reach a website.
+        self.collect_ways(&[Requester::UNSIGNED, key])
     }
 
     /// Those of the [ways](Self::list_ways) that are for everybody, or for every access key. Its

@@ -59,6 +59,10 @@ const VERBS: [(&str, &[&str]); 4] = [
     ("delete", &["DeleteObject", "DeleteObjectVersion"]),
 ];
 
+/// The actions that must not hide among other changes of settings.
+const POWERS: [(&str, &str); 2] =
+    [("PutBucketPolicy", "replace the policy"), ("DeleteBucket", "delete the bucket")];
+
 /// The patterns that a description names. It counts the others.
 const PATTERNS_SHOWN_MAX: usize = 5;
 
@@ -91,7 +95,10 @@ impl Way {
             }
         };
         let limit = if self.is_limited { ", with conditions or exceptions" } else { "" };
-        format!("{cause} {who} {}{limit}", self.describe_actions())
+        let powers =
+            POWERS.iter().filter(|(name, _)| self.actions.list_names().any(|it| it == *name));
+        let powers = String::from_iter(powers.map(|(_, text)| format!(", and {text}")));
+        format!("{cause} {who} {}{powers}{limit}", self.describe_actions())
     }
 
     fn describe_actions(&self) -> String {
