@@ -32,7 +32,10 @@ pub fn read_source(args: S3, options: &TransferOptions) -> Result<Inventory, Fai
     let mut names = if args.bucket.is_empty() { list_buckets(&store)? } else { args.bucket };
     names.sort();
     names.dedup();
-    let mut inventory = Inventory { address: find_address(&store), ..Inventory::default() };
+    // Temporary credentials have another ID at each import.
+    let access_key_id = key.session_token.is_none().then(|| key.id.clone());
+    let mut inventory =
+        Inventory { address: find_address(&store), access_key_id, ..Inventory::default() };
     for name in names {
         let unread = SourceBucket { aliases: vec![name.clone()], ..SourceBucket::default() };
         if !options.selects_name(&name) {

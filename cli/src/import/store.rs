@@ -22,7 +22,7 @@ use crate::{
 pub struct Credentials {
     pub id: String,
     pub secret: String,
-    session_token: Option<String>,
+    pub session_token: Option<String>,
 }
 
 impl Credentials {

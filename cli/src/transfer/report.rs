@@ -219,6 +219,10 @@ impl Preview {
         let differs = self.has_work || !self.notes.omissions.is_empty() || self.added > 0;
         self.json["verified"] = json!(!differs);
         let equal = format_count(self.same, "object", "objects");
+        let last = match differs {
+            true => format!("The stores differ, apart from {equal}."),
+            false => format!("Equal in both stores: {equal}."),
+        };
         let unproven = self.hidden_keys.omissions.len();
         let has_proven_difference =
             self.has_work || self.added > 0 || self.notes.omissions.len() > unproven;
@@ -228,8 +232,7 @@ impl Preview {
             return Output::with_page(self.json, append_notes(page, &self.notes))
                 .with_failure(Some(failure));
         }
-        let page =
-            append_notes(self.page, &self.notes).line(format!("Equal in both stores: {equal}."));
+        let page = append_notes(self.page, &self.notes).line(last);
         let failure =
             if differs { Some("the cluster differs from the source".to_owned()) } else { None };
         Output::with_page(self.json, page).with_failure(failure)

@@ -170,11 +170,12 @@ impl<'a> Session<'a> {
     /// import can set that quota again, whereas any other one would be lost.
     pub(super) fn lifts_quota(&self, position: usize) -> bool {
         let present = self.find_target_bucket(position).map_or_default(|bucket| bucket.quotas);
+        let verdicts = self.plan.buckets[position].verdicts;
+        let is_equal = present == self.source.buckets[position].quotas();
         !self.source.purpose.is_restore()
             && self.source.is_complete
             && present != (None, None)
-            && (self.plan.buckets[position].verdicts.allows(Step::ReplaceSetting)
-                || present == self.source.buckets[position].quotas())
+            && (verdicts.allows(Step::ReplaceSetting) || (is_equal && !verdicts.is_after_cutover()))
     }
 
     /// Gets S3 access to the cluster's bucket with the ID `id`, which receives the source's bucket

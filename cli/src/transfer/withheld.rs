@@ -56,7 +56,7 @@ impl WithheldCopies {
             counts.map(|(count, one, many)| format_count(*count, one, many)).collect();
         let first_way = match self.witness.evidence {
             Evidence::ClientWrite(_) => {
-                "If that object is only a test, delete it with all its versions"
+                "If clients have written only test objects, delete them with all their versions"
             }
             Evidence::DamagedRecord(_) | Evidence::Unlisted(_) => "See `mews status`",
         };

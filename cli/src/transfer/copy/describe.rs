@@ -39,7 +39,7 @@ pub fn is_equal_in_listings(worker: &KeyWorker<'_>, listed: &KeyVersions) -> boo
     let has_type =
         || target.record.as_ref().is_some_and(|it| it.headers.contains_key("content-type"));
     worker.mode != SyncMode::Verify
-        && (!worker.pair.source_features.serves_untyped || has_type())
+        && (!worker.pair.source_features.serves_untyped || source.size == 0 || has_type())
         && !worker.pair.source_features.has_attributes
         && (source.size, &source.etag) == (target.size, &target.etag)
         && is_later_copy(source, target)

@@ -322,7 +322,10 @@ fn count_extra_versions(
     let keeps_versions = pair.lists_versions && pair.target_features.keeps_versions;
     for &position in &found.extra {
         let is_current = position + 1 == target.len();
-        if is_current && appends && !keeps_versions {
+        // Under suspended versioning, only the version `null` is replaced.
+        let has_id = target[position].listed.id.as_deref().is_some_and(|id| id != "null");
+        let stays = keeps_versions || (has_id && pair.target_features.suspends_versioning);
+        if is_current && appends && !stays {
             continue;
         }
         // If an earlier import has written this version, the source has deleted it since.

@@ -62,6 +62,8 @@ pub struct Inventory {
     pub other_buckets: Vec<SourceBucket>,
     /// For an import: the URL of the source's S3 API.
     pub address: String,
+    /// The lasting access key that reads a store without IDs.
+    pub access_key_id: Option<String>,
     /// Whether the inventory has all access keys, permissions and quotas. The S3 API alone shows
     /// none of them, and what is merely unknown must not be revoked in the cluster.
     pub is_complete: bool,

@@ -53,7 +53,8 @@ pub fn review_plan(
         }
         rules.insert(bucket.name(), (*verdicts, GivenAccess::collect(existing)));
     }
-    let rule_of_keys = (plan.verdicts, GivenAccess::collect(cluster.buckets.values().copied()));
+    // A later stage has other buckets, and must not give a key its withdrawn rights back either.
+    let rule_of_keys = (plan.verdicts, GivenAccess::collect(&target.buckets));
     let is_withheld = |change: &mut Change| {
         let (verdicts, given) =
             change.find_bucket().and_then(|name| rules.get(name)).unwrap_or(&rule_of_keys);

@@ -177,7 +177,8 @@ impl<'a> BucketPlanner<'a> {
     /// clients' writes, and a prefix could publish their objects, so both need `--overwrite`. There
     /// are two exceptions:
     ///
-    /// * An import adds a missing quota, which an interrupted import may have lifted.
+    /// * Before the cutover, an import adds a missing quota, which an interrupted import may have
+    ///   lifted.
     /// * A prefix that needs consent, or is for an empty bucket, needs `--overwrite` only to
     ///   replace another one.
     fn plan_limits(&mut self) {
@@ -190,7 +191,9 @@ impl<'a> BucketPlanner<'a> {
         };
         let present_quotas = self.existing.map_or_default(|existing| existing.quotas);
         if present_quotas != (max_size, max_objects) {
-            let is_addition = present_quotas == (None, None) && !self.source.purpose.is_restore();
+            let is_addition = present_quotas == (None, None)
+                && !self.source.purpose.is_restore()
+                && !self.verdicts.is_after_cutover();
             let change = Change::Quotas { bucket: name.clone(), max_size, max_objects };
             plan_change(change, is_in_use && !is_addition);
         }

@@ -102,9 +102,7 @@ pub fn place_buckets(
             Candidate::New { taken_names }
                 if !taken_names.is_empty() && taken_names.len() == bucket.aliases.len() =>
             {
-                Err("not imported, because a copy of another bucket has its name. Give that copy \
-                     another name with `mews bucket alias` and `mews bucket unalias`"
-                    .to_owned())
+                Err(describe_taken_name(cluster, &taken_names[0]))
             }
             Candidate::New { .. } => Ok(Destination::New),
             Candidate::Recorded(position) | Candidate::Named(position) => {
@@ -120,6 +118,16 @@ pub fn place_buckets(
         placements.buckets.push(Placement { destination, stance, witness, ..Placement::default() });
     }
     placements
+}
+
+fn describe_taken_name(cluster: &ClusterInventory, name: &String) -> String {
+    let holder = cluster.buckets.iter().find(|bucket| bucket.has_alias(name, None));
+    let origin = holder.and_then(|bucket| bucket.origin.as_ref());
+    let origin = origin.map_or_default(|it| format!(" ({} at {})", it.bucket, it.address));
+    format!(
+        "not imported, because the copy of another bucket{origin} has its name. Rename one of them, \
+         here with `mews bucket alias` and `mews bucket unalias`"
+    )
 }
 
 /// The first client's write in a bucket that an import of this source has filled. A bucket that

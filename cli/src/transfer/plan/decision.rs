@@ -182,6 +182,11 @@ impl Verdicts {
         self.decide(step) == Verdict::Do
     }
 
+    /// Whether clients may have changed the bucket since an import.
+    pub fn is_after_cutover(self) -> bool {
+        self.stance == Stance::AfterCutover
+    }
+
     /// Whether the step is not free in this stance, whatever the flags are.
     pub fn guards(self, step: Step) -> bool {
         look_up_rule(step, self.stance) != Verdict::Do

@@ -93,6 +93,7 @@ pub fn build_origin(
     }
     ImportOrigin {
         address: source.address.clone(),
+        access_key_id: source.access_key_id.clone(),
         bucket: bucket.name(),
         id: bucket.origin_id.clone().or_else(|| recorded?.id.clone()),
         given: given.into_iter().collect(),

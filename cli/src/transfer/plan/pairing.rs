@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** two buckets of a source, or two sources, never fill one bucket. So an import
 //! pairs by the origin that a bucket has recorded, and only then by name. It cannot tell two stores
-//! without IDs apart if they have the same address.
+//! without IDs apart if they have the same address and access key.
 
 use std::collections::BTreeMap;
 
@@ -34,8 +34,7 @@ pub enum Candidate {
 /// A candidate for each selected bucket of an import's source.
 pub fn find_candidates(source: &Inventory, cluster: &ClusterInventory) -> Vec<Candidate> {
     let all: Vec<_> = source.buckets.iter().chain(&source.other_buckets).collect();
-    let recorded: Vec<_> =
-        all.iter().map(|it| find_recorded(it, &source.address, cluster)).collect();
+    let recorded: Vec<_> = all.iter().map(|it| find_recorded(it, source, cluster)).collect();
     let by_name = index_names(cluster);
     // For each bucket without a recorded copy, those that have one of its names and may be its
     // copy.
@@ -43,10 +42,10 @@ pub fn find_candidates(source: &Inventory, cluster: &ClusterInventory) -> Vec<Ca
     let mut claimants: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (position, bucket) in all.iter().enumerate().filter(|(at, _)| recorded[*at].is_none()) {
         for namesake in list_names(bucket).filter_map(|name| by_name.get(&name).copied()) {
-            let has_id =
-                cluster.buckets[namesake].origin.as_ref().is_some_and(|it| it.id.is_some());
+            // A common object, such as `robots.txt`, is no reason to doubt a recorded ID.
+            let origin = cluster.buckets[namesake].origin.as_ref();
             let is_other_copy =
-                recorded.contains(&Some(namesake)) || (has_id && bucket.origin_id.is_some());
+                recorded.contains(&Some(namesake)) || origin.is_some_and(|it| it.id.is_some());
             if !is_other_copy && !named[position].contains(&namesake) {
                 named[position].push(namesake);
                 claimants.entry(namesake).or_default().push(position);
@@ -75,16 +74,22 @@ pub fn find_candidates(source: &Inventory, cluster: &ClusterInventory) -> Vec<Ca
     source.buckets.iter().enumerate().map(judge).collect()
 }
 
-/// The cluster's bucket whose recorded origin is this bucket of the store at `address`.
+/// The cluster's bucket whose recorded origin is this bucket of the `source`.
 fn find_recorded(
     bucket: &SourceBucket,
-    address: &str,
+    source: &Inventory,
     cluster: &ClusterInventory,
 ) -> Option<usize> {
     let names = bucket.list_names();
     let is_origin = |origin: &ImportOrigin| match (&origin.id, &bucket.origin_id) {
         (Some(recorded), Some(own)) => recorded == own,
-        (None, _) | (_, None) => origin.address == address && names.contains(&origin.bucket),
+        (None, _) | (_, None) => {
+            // In Garage, each access key can have its own bucket under one name.
+            let keys = origin.access_key_id.as_ref().zip(source.access_key_id.as_ref());
+            origin.address == source.address
+                && names.contains(&origin.bucket)
+                && keys.is_none_or(|(recorded, own)| recorded == own)
+        }
     };
     let copies = cluster.buckets.iter().enumerate();
     let origins = copies.filter_map(|(position, copy)| Some((position, copy.origin.as_ref()?)));
@@ -202,7 +207,7 @@ mod tests {
             address: address.to_owned(),
             bucket: bucket.to_owned(),
             id: to_id(id),
-            given: Vec::new(),
+            ..ImportOrigin::default()
         });
         ClusterBucket { aliases: to_names(names), origin, ..ClusterBucket::default() }
     }
@@ -229,10 +234,27 @@ mod tests {
             ("1", "renamed", Some(["old", "photos", ""]), Recorded(0)),
             ("", "renamed", Some(["old", "photos", "1"]), Recorded(0)),
             ("", "renamed", Some(["moved", "photos", ""]), new("")),
-            ("", "photos", Some(["moved", "photos", "1"]), Named(0)),
+            ("", "photos", Some(["moved", "photos", ""]), Named(0)),
+            ("", "photos", Some(["moved", "photos", "1"]), new("photos")),
         ]) {
             let found = pair(build_source(id, "photos"), &[], build_copy(names, origin));
             assert_eq!(found, expected, "row {row}");
+        }
+    }
+
+    #[test]
+    fn another_key_of_a_plain_store_may_have_another_bucket_under_the_name() {
+        for (key, expected) in [("first", Recorded(0)), ("second", Named(0))] {
+            let mut copy = build_copy("backups", Some(["old", "backups", ""]));
+            copy.origin.as_mut().expect("it is set").access_key_id = Some("first".to_owned());
+            let source = Inventory {
+                buckets: vec![build_source("", "backups")],
+                address: "old".to_owned(),
+                access_key_id: Some(key.to_owned()),
+                ..Inventory::default()
+            };
+            let cluster = ClusterInventory { buckets: vec![copy], ..ClusterInventory::default() };
+            assert_eq!(find_candidates(&source, &cluster), [expected]);
         }
     }
 

@@ -13,7 +13,12 @@
 use mews_domain::bucket::public::has_acls;
 use mews_store::table::public::PublicAccessBlock;
 
-use super::{decision::Step, origin::is_changed_in_cluster, policy, transfer_plan::BucketPlan};
+use super::{
+    decision::{Step, Verdicts},
+    origin::is_changed_in_cluster,
+    policy,
+    transfer_plan::BucketPlan,
+};
 use crate::transfer::model::{
     access::{AccessGuard, AccessSettings, is_weaker},
     cluster::ClusterBucket,
@@ -104,13 +109,20 @@ pub fn plan_settings(
         let setting = SettingPair { source, treatment: placement.treatment, kind, wanted, present };
         let is_changed = target.is_some_and(|it| is_changed_in_cluster(it, kind, present));
         let opening = if is_changed { Step::GiveAccessAgain } else { Step::GiveAccess };
-        let may_replace =
-            verdicts.allows(Step::ReplaceSetting) || setting.is_safe_to_write(has_objects);
+        let may_replace = verdicts.allows(Step::ReplaceSetting)
+            || setting.is_safe_to_write(has_objects, *verdicts);
         let may_write = may_replace || (verdicts.guards(opening) && setting.is_added_opening());
         let is_withheld = may_write
             && !verdicts.allows(opening)
             && setting.needs_change()
             && (!may_replace || guard.gives_access(kind, &wanted_access));
+        if !may_write
+            && !verdicts.allows(opening)
+            && setting.needs_change()
+            && guard.gives_access(kind, &wanted_access)
+        {
+            plan.notes.hint(format!("{}: its replacement also needs --allow-access", kind.title()));
+        }
         if is_withheld {
             let is_wider_now =
                 AccessGuard::new(wanted_access.clone()).gives_access(kind, &present_access);
@@ -200,12 +212,13 @@ impl SettingPair<'_> {
     }
 
     /// Whether the change needs no `--overwrite`, because it cannot undo anybody's decision.
-    fn is_safe_to_write(&self, has_objects: bool) -> bool {
+    fn is_safe_to_write(&self, has_objects: bool, verdicts: Verdicts) -> bool {
         let is_unset = self.present.is_none();
         if !self.source.is_from_files() {
-            // An import may configure an empty bucket, and may update a policy that an import has
-            // made.
-            return (is_unset && !has_objects) || self.is_generated_policy();
+            // An import may configure an empty bucket as it would a new one. It may update a policy
+            // that an import has made, unless clients rely on that by now.
+            return (is_unset && !has_objects && verdicts.allows(Step::CreateBucket))
+                || (self.is_generated_policy() && !verdicts.is_after_cutover());
         }
         match self.treatment {
             // For the copy, a restore enables versioning, and lets the access block accept public

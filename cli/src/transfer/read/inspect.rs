@@ -91,7 +91,8 @@ impl Inspector<'_> {
             (200, Some(size)) => {
                 info.listed.size = size;
                 parse_head(&mut info, head, self.key);
-                if self.features.serves_untyped && head.header("content-type").is_none() {
+                if self.features.serves_untyped && size > 0 && head.header("content-type").is_none()
+                {
                     info.losses.push(UNTYPED.to_owned());
                 }
                 info.attributes.tags = self.read_tags(&mut info, head, listed_tags).await?;

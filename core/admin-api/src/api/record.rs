@@ -29,9 +29,12 @@ pub struct ListBucketRecordsResponse {
 /// The bucket of another store from which `mews import` fills a bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct ImportOrigin {
     /// The URL of that store's S3 API.
     pub address: String,
+    /// The key that has read it, if that store has no IDs.
+    pub access_key_id: Option<String>,
     /// The name of the bucket there.
     pub bucket: String,
     /// Identifies that bucket among those of all stores, if its store has IDs.

@@ -171,7 +171,7 @@ fn restore_writes_only_the_settings_that_nobody_has_decided_against() {
         let source = &build_restored_bucket();
         let setting = SettingPair { source, treatment, kind, wanted: Some("wanted"), present };
         let row = (treatment, kind.title(), present, has_objects);
-        assert_eq!(setting.is_safe_to_write(has_objects), is_safe, "{row:?}");
+        assert_eq!(setting.is_safe_to_write(has_objects, Verdicts::default()), is_safe, "{row:?}");
     }
 }
 
