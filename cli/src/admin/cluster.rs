@@ -17,8 +17,8 @@ use super::{
     backups::show_backups,
     layout::format_role_capacity,
     status::{
-        describe_state, describe_unoptimised_nodes, format_free_space, is_deliberate, show_summary,
-        sort_nodes,
+        describe_silences, describe_state, describe_unoptimised_nodes, format_free_space,
+        is_deliberate, show_summary, sort_nodes,
     },
     value::{or_dash, shorten_id},
 };
@@ -136,6 +136,7 @@ pub fn run_stats(client: &Client) -> Result<Output, Failure> {
 
 pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
     let note = describe_unoptimised_nodes(&status);
+    let silences = describe_silences(&status);
     let headings = ["node", "host", "address", "state", "zone", "capacity", "free", "version"];
     let rows = sort_nodes(&status.nodes).into_iter().map(|node| {
         let state = describe_state(node);
@@ -157,7 +158,7 @@ pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
         [] => page,
         _ => page.append(show_backups(&status.backups)).blank_line(),
     };
-    status.advice.into_iter().fold(page.lines(note), append_advice)
+    status.advice.into_iter().fold(page.lines(note).lines(silences), append_advice)
 }
 
 fn show_zone_links(lines: Vec<ZoneLineResp>) -> Page {

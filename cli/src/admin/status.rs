@@ -65,7 +65,7 @@ pub(super) fn show_summary(
         }))
         .lines(describe_upgrade(status, &names))
         .lines(describe_unoptimised_nodes(status))
-        .lines(nodes.iter().filter_map(|node| describe_away_time(&names, node)))
+        .lines(describe_silences(status))
         .lines(describe_accepted(status));
     group_causes(status, &nodes, &names).into_iter().fold(page, |page, group| {
         let RemedyResp { summary, step, .. } = group.first.remedy;
@@ -103,9 +103,23 @@ pub(super) fn describe_accepted(status: &GetClusterStatusResponse) -> impl Itera
     remedies.map(|remedy| format!("By your choice: {}", remedy.summary))
 }
 
+/// The cases in which no alert is sent. They are no problems: somebody who uses Prometheus needs no
+/// target.
+pub(super) fn describe_silences(status: &GetClusterStatusResponse) -> Vec<String> {
+    let names = NodeNames::from_answer(status);
+    let no_target = "Alerts have no target. Add one with: mews alert add URL";
+    let no_target = (status.has_alert_target == Some(false)).then(|| no_target.to_owned());
+    let nodes = sort_nodes(&status.nodes).into_iter();
+    no_target.into_iter().chain(nodes.filter_map(|it| describe_away_time(&names, it))).collect()
+}
+
 fn describe_away_time(names: &NodeNames, node: &NodeResp) -> Option<String> {
     let time = mews_base::span::format_duration(Duration::from_secs(node.may_be_away_secs?));
-    Some(format!("{} may be away for up to {time} without an alert.", label_node(names, node)))
+    let name = label_node(names, node);
+    Some(match node.is_away_on_purpose {
+        true => format!("{name} is away on purpose, for up to {time} without an alert."),
+        false => format!("{name} may be away for up to {time} without an alert."),
+    })
 }
 
 /// Its name, with its address if another machine has that name, too.

@@ -128,7 +128,9 @@ fn format_renewal(item: &ListCertificatesResponseItem) -> String {
 fn replace_keys(client: &Client, yes: bool) -> Result<Output, Failure> {
     require_confirmation(
         yes,
-        "this revokes all certificates; clients may refuse a domain until it has its new one",
+        "this revokes all certificates; clients may refuse a domain until it has its new one. \
+         Let's Encrypt issues only five in a week for each domain, so after several repetitions, \
+         that takes more than a day",
     )?;
     let json = client.call(call::ReplaceCertificateKeys, &[])?;
     let answer = json.parse()?;
@@ -164,7 +166,9 @@ fn wait_for_renewal(
             return Ok(item);
         }
     }
-    Err(Failure::failed(format!("{domain} has no new certificate yet; see `mews tls list`")))
+    Err(Failure::failed(format!(
+        "{domain} has no new certificate yet. The renewal continues by itself; see `mews tls list`"
+    )))
 }
 
 /// Fails once the daemon has given up for some time.
@@ -182,6 +186,9 @@ fn is_renewed(
                 item.domain,
                 format_seconds(wait)
             )))
+        }
+        (Some(error), None) if !item.is_ordering => {
+            Err(Failure::failed(format!("cannot get a certificate for {}: {error}", item.domain)))
         }
         _ => Ok(false),
     }

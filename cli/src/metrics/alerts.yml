@@ -63,6 +63,15 @@ groups:
           summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} free for {{ $labels.volume }}"
           description: "Add disk space, or reduce the capacity of the node in the layout."
 
+      # The trend of a week, because deleted data stays for days. A new node needs two days of it.
+      - alert: MewsDiskFullInTwoWeeks
+        expr: predict_linear(garage_local_disk_avail[7d], 14 * 86400) < 0 and garage_local_disk_avail offset 2d unless on (instance) mews_unwritable_directories > 0
+        for: 6h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $labels.volume }} will be full within two weeks"
+          description: "That is the trend of the last week. `mews stats` names the disk that limits the cluster."
+
       - alert: MewsDiskFull
         expr: garage_local_disk_avail / garage_local_disk_total < 0.05 unless on (instance) mews_unwritable_directories > 0
         for: 5m
@@ -213,6 +222,14 @@ groups:
         annotations:
           summary: "Buckets of which most was deleted or overwritten: {{ $value }}"
           description: "A backup keeps those objects. `mews fix` asks whether that was meant."
+
+      - alert: MewsWebhookFails
+        expr: max by (code) (mews_problems{code="webhook-failing"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Webhooks whose events are waiting: {{ $value }}"
+          description: "Events are dropped after three days. `mews status` names the webhook and its error."
 
       - alert: MewsWorkerFails
         expr: mews_job_failures > 3

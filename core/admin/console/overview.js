@@ -17,14 +17,13 @@ async function load(options) {
     if (node.rttMillis !== null) node.rttMillis = node.rttMillis < 10 ? Math.round(node.rttMillis) : Math.round(node.rttMillis / 5) * 5;
     node.diskTrouble = findDiskTrouble(node);
     for (const disk of node.disks) disk.verifiedAt &&= `${disk.verifiedAt.slice(0, 16)}:00Z`;
-    node.isAway = !node.isUp && node.mayBeAwaySecs > (node.lastSeenSecsAgo ?? 0);
     node.lastSeenSecsAgo = node.lastSeenSecsAgo === null ? null : duration(node.lastSeenSecsAgo);
   }
   const round = (value, digits) => (value === null ? null : Number(value.toPrecision(digits)));
   const lines = status.lines.map((line) => ({ ...line, rttMillis: round(line.rttMillis, 1), bytesPerSecond: round(line.bytesPerSecond, 2) }));
-  const { layoutVersion, nodes, advice, problems, acceptedProblems, node, relayed, backups, undo } = status;
+  const { layoutVersion, nodes, advice, problems, acceptedProblems, node, relayed, backups, hasAlertTarget, undo } = status;
   const copies = { wanted: status.wantedCopies, complete: status.completeCopies, beingChecked: status.copiesBeingChecked, reachable: status.reachableCopies };
-  return { health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, undo };
+  return { health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, hasAlertTarget, undo };
 }
 
 const usage = async (options) => {
@@ -157,7 +156,7 @@ function describeUndo(undo, nameOf) {
   return h("p", { class: "hint" }, `Deletions since ${time(since)} can be undone from the bucket's page.`, full ? ` This period is shorter than usual because a disk on ${full} is nearly full.` : dropped, trash, describePause(undo.pause));
 }
 
-function view({ health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, undo }, stored, context) {
+function view({ health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, hasAlertTarget, undo }, stored, context) {
   const nameOf = nameNodes(nodes);
   const groups = Map.groupBy(nodes.toSorted((a, b) => nameOf(a.id).localeCompare(nameOf(b.id))), ({ role }) => role?.zone ?? null);
   const zones = Array.from(groups, ([name, nodes]) => ({ name, nodes })).sort((a, b) => (a.name === null) - (b.name === null) || (a.name > b.name ? 1 : -1));
@@ -174,7 +173,7 @@ function view({ health, space, layoutVersion, nodes, advice, problems, acceptedP
     h("div", { class: `notice ${verdict}` },
       // Without the word of the status: `unavailable` also stands for read-only.
       h("p", {}, badge("", verdict), health.message),
-      listCauses(problems, context, nodes.filter(({ isAway }) => isAway).map(({ id }) => id)),
+      listCauses(problems, context, nodes.filter(({ isAwayOnPurpose }) => isAwayOnPurpose).map(({ id }) => id)),
       listAccepted(acceptedProblems),
       foldDetails(problems, advice),
       layoutVersion === 0 && h("p", {}, link("Assign roles to the nodes", "#/layout"))),
@@ -184,6 +183,7 @@ function view({ health, space, layoutVersion, nodes, advice, problems, acceptedP
         stored),
       (boxes.length > 1 || hasTrouble) && drawMap(boxes, { lines, relayed, problems: withSteps, nameOf })),
     !backups.some(({ lastSuccess }) => lastSuccess) && h("p", { class: "hint" }, formatCommands("No backup yet. Create one with `mews backup DIR`.")),
+    hasAlertTarget === false && h("p", { class: "hint" }, formatCommands("Alerts have no target. Add one with `mews alert add URL`.")),
     describeUndo(undo, nameOf),
     h("div", { class: "zones" }, zones.map(({ name, nodes }) => section(name === null ? "No zone" : `Zone ${name}`,
       h("div", { class: "cards" }, nodes.map((each) => nodeCard(each, node, nameOf)))))),

@@ -159,6 +159,7 @@ const PREDICATES = {
   DeleteObject: describeDeletion,
   DeleteObjects: describeDeletion,
   Expiration: describeDeletion,
+  RecoverBucket: "changed the bucket {bucket}: {change}",
   PutObjectAcl: "set the ACL of {object}",
   PutObjectTagging: "set the tags of {object}",
   DeleteObjectTagging: "removed the tags of {object}",
@@ -233,7 +234,7 @@ export const isSignIn = (entry) => Boolean(findSessionPredicate(entry));
 
 function chooseSubject({ actorKind, actorId, actorName }) {
   if (actorKind === "lifecycle") return "A lifecycle rule";
-  if (!actorId) return "An anonymous client";
+  if (!actorId) return actorKind === "client" ? "An anonymous client" : "A {actor}";
   if (actorKind === "client") return "The key {actor}";
   if (actorId === "config") return "admin";
   return SESSIONS.has(actorName) ? "A console session" : "The token {actor}";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_admin_api::api::{self, ErrorCode};
 use mews_base::{date, span, time::Timestamp};
-use mews_cluster::task::Cx;
+use mews_cluster::{node::control, task::Cx};
 use mews_domain::site;
 use mews_job::certificates::{
     OrderError,
@@ -55,12 +55,14 @@ fn describe_domain(
     let next = inventory.renewal_time(state).max(inventory.next_attempt(&state.order));
     let issuance = certificate.and_then(|found| found.issuance.as_ref());
     let is_renewed = certificate.is_some() || inventory.is_configured(name);
+    // The first certificate of a website needs a visit, but even that must wait for this time.
+    let has_time = is_renewed || next > now || state.order.awaits_second_method(now);
     api::ListCertificatesResponseItem {
         domain: name.to_owned(),
         id: certificate.map(|found| found.id.clone()),
         directory: issuance.map(|issuance| issuance.directory.clone()),
         expiration: certificate.map(|found| date::to_iso8601(found.valid.until)),
-        next_order_in_secs: is_renewed.then(|| next.seconds().saturating_sub(now.seconds())),
+        next_order_in_secs: has_time.then(|| next.seconds().saturating_sub(now.seconds())),
         is_ordering: now < state.order.until,
         error: state.order.error.clone(),
     }
@@ -72,21 +74,14 @@ pub(super) async fn renew(
 ) -> Result<api::RenewCertificateResponse, AdminError> {
     let inventory = read_inventory(cx).await?;
     let name = request.domain.to_ascii_lowercase();
-    let state = inventory.domains.get(&name);
-    let state = state.filter(|state| state.certificate.is_some() || inventory.is_configured(&name));
-    let Some(state) = state else {
+    if !is_served(cx, &inventory, &name).await? {
         let message = format!(
-            "`{name}` has no certificate; see `mews tls list`. A website gets its first one when a \
-             client connects"
+            "no website and no public bucket has the domain `{name}`; see `mews tls list`, or add \
+             it to domains in [tls.acme]"
         );
         return Err(AdminError::not_found(ErrorCode::NoSuchCertificate, message));
-    };
-    if !is_served(cx, &inventory, &name).await? {
-        return Err(AdminError::invalid(format!(
-            "no website and no public bucket has the domain `{name}`; add it to domains in \
-             [tls.acme]"
-        )));
     }
+    let state = inventory.domains.get(&name).cloned().unwrap_or_default();
     let wait =
         inventory.next_attempt(&state.order).seconds().saturating_sub(cx.now().wall.seconds());
     if state.order.has_retry_after && wait > 0 {
@@ -98,6 +93,10 @@ pub(super) async fn renew(
         return Err(AdminError::new(429, ErrorCode::TooManyRequests, message));
     }
     let replaced = renewal::request_renewal(cx, &name).await?;
+    if replaced.is_none() && !cx.ask(control::WantCertificate(name.clone())).await {
+        let message = "clients are waiting for too many other certificates; try again in a minute";
+        return Err(AdminError::new(429, ErrorCode::TooManyRequests, message));
+    }
     Ok(api::RenewCertificateResponse { domain: name, replaces: replaced.map(|found| found.id) })
 }
 
@@ -117,7 +116,7 @@ pub(super) async fn replace_keys(
     for name in inventory.domains.keys() {
         let revoked = revocation::revoke_certificate(cx, inventory.authority, name).await;
         refusals.extend(revoked.map_err(unfinished)?.map(|error| format!("{name}: {error}")));
-        // The job deletes a due certificate that no bucket needs.
+        // The job renews no certificate that no bucket needs.
         if let Some(old) = renewal::request_renewal(cx, name).await?
             && is_served(cx, &inventory, name).await?
         {

@@ -74,7 +74,9 @@ pub(super) async fn get_status_with_policies(
     mews_domain::expiry::report_expiries(cx).await;
     let (status, reports) = backup::read_status_with_backups(cx).await?;
     let backups = backup::describe_backups(&reports, status.now.wall);
-    let mut answer = api::GetClusterStatusResponse { backups, ..get_status(&status) };
+    let has_alert_target = crate::alert::has_target(cx, &status).await;
+    let mut answer =
+        api::GetClusterStatusResponse { backups, has_alert_target, ..get_status(&status) };
     if let Some(undo) = &mut answer.undo {
         let has_reach = undo.since.is_some() || undo.trash_since.is_some();
         let tuning = cx.view().config.tuning;
@@ -125,6 +127,7 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
     let (accepted, open) =
         status.list_all_problems().into_iter().partition(|it| status.is_accepted(it));
     let mut answer = api::GetClusterStatusResponse {
+        has_alert_target: None,
         layout_version: status.lineage.version(),
         cluster_id: status.lineage.cluster().map(|id| id.to_string()),
         node: status.node.to_string(),
@@ -264,6 +267,7 @@ fn describe_node(status: &Status, names: &NodeNames, node: &NodeStatus) -> api::
         is_needed_as_relay: may_be_switched_off == Some(false)
             && status.has_finished_leaving(node) == Some(true),
         may_be_away_secs: status.away_times.get(&node.id).map(Duration::as_secs),
+        is_away_on_purpose: crate::absence::find_time_left(status, node.id).is_some(),
         lag_bytes: status.count_lag_bytes(node),
         catch_up_secs: node.network.fetch_seconds.filter(|_| node.up),
         problems: problems.collect(),

@@ -27,6 +27,13 @@ pub fn is_healthy(status: &Status, mode: Consistency) -> bool {
         == api::HealthStatus::Healthy
 }
 
+/// Whether all data has its quorum, and a write quorum of usable disks. Single objects may still be
+/// unreadable.
+pub(super) fn is_serving(status: &Status) -> bool {
+    let Availability { partitions, with_quorum, .. } = status.assess();
+    partitions > 0 && with_quorum == partitions && probe::has_space_above_reserve(status)
+}
+
 /// Without `message`, `survival` and `is_serving`.
 pub(super) fn compute_health(status: &Status) -> api::GetClusterHealthResponse {
     judge_health(status, status.assess(), &status.list_problems())
@@ -98,7 +105,7 @@ fn judge_health(
 pub(super) fn get_health(status: &Status) -> api::GetClusterHealthResponse {
     let availability = status.assess();
     let mut problems = status.list_all_problems();
-    let has_problems = !problems.is_empty();
+    let has_problems = problems.iter().any(|problem| !problem.is_external());
     problems.retain(|problem| !status.is_accepted(problem));
     let mut health = judge_health(status, availability, &problems);
     let mut survival = None;
@@ -106,7 +113,7 @@ pub(super) fn get_health(status: &Status) -> api::GetClusterHealthResponse {
         survival = Some(status.assess_survival());
     }
     health.survival = survival.as_ref().map(|it| describe_survival(status, it, has_problems));
-    health.is_serving = Some(health.is_available() && probe::has_space_above_reserve(status));
+    health.is_serving = Some(is_serving(status));
     let findings = message::Findings {
         status,
         availability,

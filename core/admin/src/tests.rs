@@ -33,6 +33,7 @@ mod remedies;
 mod revocation;
 mod safety;
 mod sessions;
+mod silences;
 mod trace;
 mod undo;
 mod undo_buckets;
@@ -176,6 +177,7 @@ fn single_node_status_has_the_expected_json() {
         "clockSkewMillis": null, "recovering": false, "unconfirmedRows": 0,
         "damagedRows": 0, "unwritableDirectories": 0, "failedRequests": 0, "lacksEncryptionKey": false,
         "certificate": null, "missingBlocks": null, "mayBeSwitchedOff": null, "isNeededAsRelay": false, "mayBeAwaySecs": null,
+        "isAwayOnPurpose": false,
         "encryptionKeys": { "configured": [], "inUse": [], "isCounted": false, "missing": [], "onlyHere": [] },
         "mayLackWrites": false, "lagBytes": 0, "catchUpSecs": null, "problems": [],
     });
@@ -197,6 +199,7 @@ fn single_node_status_has_the_expected_json() {
         "nodes": [only_node],
         "jobs": [],
         "backups": [],
+        "hasAlertTarget": false,
         "undo": {
             "since": null, "nodes": [], "nearlyFullNodes": [], "isAvailable": true, "isOff": false,
             "trashSince": null, "trashBytes": 0, "hasDroppedEarly": false,

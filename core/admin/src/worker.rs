@@ -411,7 +411,7 @@ async fn describe_webhooks(cx: &Cx) -> Result<(u64, Vec<String>), PeerError> {
     for name in &cx.view().config.webhooks {
         let (queue, state) = events::read_state(cx, name).await?;
         all += queue.waiting;
-        if state.failures > 0 {
+        if state.has_failed_events() && queue.waiting > 0 {
             let waiting = queue.waiting;
             let error = state.error;
             lines.push(format!("webhook {name}: {waiting} events wait: {error}"));

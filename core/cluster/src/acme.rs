@@ -63,12 +63,12 @@ impl Validity {
 
     /// The latest renewal that an authority may suggest: before [`Self::expires_soon`].
     pub fn latest_renewal_time(self) -> Timestamp {
-        Timestamp(self.from.0.saturating_add(self.lifetime_millis() / 10 * 9))
+        Timestamp(self.from.0.saturating_add(self.lifetime_millis() / 10 * 8))
     }
 
-    /// Whether it is time for a warning: in the last 14 days, or the last 7 % of a shorter life.
+    /// Whether it is time for a warning: in the last 14 days, or the last sixth of a shorter life.
     pub fn expires_soon(self, now: Timestamp) -> bool {
-        let share = Duration::from_millis(self.lifetime_millis() / 100 * 7);
+        let share = Duration::from_millis(self.lifetime_millis() / 6);
         now >= self.until.before(share.min(EXPIRY_WARNING_MAX))
     }
 
@@ -245,8 +245,7 @@ mod tests {
 
     #[test]
     fn renewal_precedes_the_expiry_warning() {
-        for (days, renewal, warning) in
-            [(90.0, 60.0, 83.7), (6.0, 4.0, 5.58), (400.0, 266.6, 386.0)]
+        for (days, renewal, warning) in [(90.0, 60.0, 76.0), (6.0, 4.0, 5.0), (400.0, 266.6, 386.0)]
         {
             let at = |days: f64| Timestamp((days * 86_400_000.0) as u64);
             let valid = Validity { from: at(0.0), until: at(days) };
@@ -254,6 +253,7 @@ mod tests {
             assert!(
                 !valid.expires_soon(at(warning - 0.01)) && valid.expires_soon(at(warning + 0.01))
             );
+            assert!(valid.latest_renewal_time() < at(warning), "{days}");
             assert!(!valid.is_expired(at(days - 0.01)) && valid.is_expired(at(days)));
         }
     }

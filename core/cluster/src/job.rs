@@ -90,6 +90,10 @@ pub enum JobOutcome {
 }
 
 impl JobOutcome {
+    pub fn is_failure(self) -> bool {
+        matches!(self, Self::Failed | Self::SyncedByQuorum { .. })
+    }
+
     /// Done if both are.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
@@ -108,14 +112,30 @@ impl JobOutcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobResult {
     pub outcome: JobOutcome,
-    /// The error that aborted the run. A run that finishes with work remaining has logged each of
-    /// its errors instead.
+    /// Why the run has failed, if it has.
     pub error: Option<String>,
+    /// The first failure that the run has left behind, whatever its outcome is.
+    pub left: Option<LeftFailure>,
     /// [`Job::Fetch`], and [`Job::Repair`], which queues blocks for it: the blocks that this node
     /// lacks after the run, also after a failed one.
     pub missing: Option<FetchProgress>,
     /// [`Job::Offload`] only.
     pub offloaded: Option<OffloadProgress>,
+}
+
+impl JobResult {
+    /// The result of a job that reports no progress, and leaves no failure behind.
+    pub fn new(outcome: JobOutcome, error: Option<String>) -> Self {
+        Self { outcome, error, left: None, missing: None, offloaded: None }
+    }
+}
+
+/// A failure of one item, which a job has postponed in order to go on with the others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeftFailure {
+    pub text: String,
+    /// The time until the job tries again. Zero stands for its next run.
+    pub retry_in: Duration,
 }
 
 /// The layout versions up to which a node has offloaded the partitions that it no longer holds.

@@ -8,6 +8,7 @@
 //! are the task's visible state; [`Task::waiting_for`] shows them.
 
 mod cx;
+mod failures;
 mod meter;
 mod pages;
 mod record;
@@ -43,6 +44,7 @@ use crate::{
 use meter::{TaskMeter, count_received_bytes};
 
 pub use cx::Cx;
+pub use failures::JobFailures;
 pub use meter::TransferredBytes;
 pub use pages::PageKind;
 pub use record::{ChangeProgress, list_log_fields};
@@ -74,6 +76,8 @@ struct TaskContext {
     /// The declared length of the request's body.
     body_len: Option<u64>,
     failed: bool,
+    /// Boxed, because only jobs have any.
+    job_failures: Option<Box<JobFailures>>,
     progress: ChangeProgress,
     facts: RequestFacts,
     /// Set at the end of a request that belongs in the trace.
@@ -184,6 +188,7 @@ impl Task {
                 page_limits: BTreeMap::new(),
                 body_len: None,
                 failed: false,
+                job_failures: None,
                 progress: ChangeProgress::None,
                 facts: RequestFacts::default(),
                 outcome: None,

@@ -61,13 +61,8 @@ impl Service for IdleService {
                 JobOutcome::Done
             };
             let ended = match answer {
-                Ok(_) => JobResult { outcome: done, error: None, missing: None, offloaded: None },
-                Err(error) => JobResult {
-                    outcome: JobOutcome::Failed,
-                    error: Some(error.to_string()),
-                    missing: None,
-                    offloaded: None,
-                },
+                Ok(_) => JobResult::new(done, None),
+                Err(error) => JobResult::new(JobOutcome::Failed, Some(error.to_string())),
             };
             slot.set(ended).expect("a job ends once");
         });

@@ -42,7 +42,7 @@ pub fn reload_options(running: &mut Config, started: &Setup, new: &Setup) -> Rel
             encryption_keys "encryption_key", acme "[tls.acme]";
         no_option: build, s3_ports, web_ports, inline_max, part_min, index_shards, resharding, sync, block_delay,
             tombstone_delay, trash_budget, list_skips_max, page_rows_max, slice_length, tuning, webhooks,
-            has_snapshots_dir
+            webhook_hosts, has_snapshots_dir
     }
     compare! { Setup, started, new;
         apply: ;

@@ -4,6 +4,8 @@
 //! secrets of access keys, private keys are in the database and its snapshots, which only the
 //! daemon's user can read, and travel encrypted.
 
+use std::time::Duration;
+
 use mews_base::{id::NodeId, time::Timestamp};
 use mews_cluster::acme::{Account, Certificate, Challenge, Method};
 use mews_store::table::names::SettingPrefix;
@@ -57,6 +59,14 @@ pub struct RenewalPlan {
 }
 
 impl OrderState {
+    /// Whether one kind of challenge has just failed. A node may be reachable only by the other
+    /// one, so that follows without another visit.
+    pub fn awaits_second_method(&self, now: Timestamp) -> bool {
+        self.failures == 1
+            && !self.has_retry_after
+            && now < self.began.after(Duration::from_hours(1))
+    }
+
     /// Whether this node is to order the certificate.
     pub fn is_claimed_by(&self, node: NodeId, now: Timestamp) -> bool {
         now < self.until && self.node.as_deref() == Some(&*node.to_string())

@@ -6,25 +6,25 @@
 //! delays are in the rows, so that no restart makes the cluster ask more often than the authority
 //! allows.
 
+mod budget;
 pub mod inventory;
+mod problems;
 pub mod renewal;
 pub mod revocation;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
+use budget::OrderBudget;
 use inventory::{CertificateSummary, DomainState, Inventory};
-use mews_base::{backoff::Backoff, span, time::Timestamp};
+use mews_base::{backoff::Backoff, span};
 use mews_cluster::{
     acme::{
         Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport, Authority, Certificate,
-        Issuance, LETS_ENCRYPT_DIRECTORY, Method,
+        Issuance, Method,
     },
     effect::PeerError,
     flow::Window,
-    node::{control, gossip::CertificateInfo},
+    node::control,
     quorum,
     task::{Cx, Reason},
 };
@@ -37,7 +37,7 @@ use mews_domain::{
 use mews_store::table::access::SettingRow;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::JobOutcome;
+use crate::{JobOutcome, report::note};
 
 const MINUTE: Duration = Duration::from_mins(1);
 const HOUR: Duration = Duration::from_hours(1);
@@ -55,15 +55,6 @@ const CLAIM_RACE_WAIT: Duration = Duration::from_millis(300);
 const PEER_ORDER_TIMEOUT: Duration = Duration::from_secs(15);
 
 const CONCURRENT_ORDERS: usize = 4;
-
-/// The maximum number of orders per hour and cluster for domains that are not configured. Let's
-/// Encrypt allows 100 an hour for an account.
-const ORDERS_PER_HOUR: usize = 20;
-
-/// The maximum number of first certificates per week from Let's Encrypt for the websites and
-/// buckets below one domain. It allows 50; the rest is for configured domains and for other
-/// programs.
-const NEW_CERTIFICATES_PER_WEEK: usize = 40;
 
 /// The number of failures after which a configured domain is tried only daily. Let's Encrypt pauses
 /// a domain after 1,152 failures in a row, and forgives one a day.
@@ -83,6 +74,11 @@ fn retry_delay(failures: u32, is_configured: bool) -> Duration {
 /// The longest delay after an authority did not answer, because it has counted no failure.
 const OUTAGE_DELAY_MAX: Duration = MINUTE.saturating_mul(10);
 
+/// The delay after a new certificate that is due at once, which shows a wrong clock. Let's Encrypt
+/// issues five in a week for a name. Other orders get no delay, because an authority may demand a
+/// renewal at any time.
+const WRONG_CLOCK_DELAY: Duration = DAY.saturating_mul(2);
+
 /// Orders all certificates that are due.
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let Some(authority) = &cx.view().config.acme else { return Ok(JobOutcome::Done) };
@@ -96,8 +92,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     }
     result?;
     let inventory = Inventory::read(cx, authority).await?;
-    report_first_expiry(cx, &inventory).await;
-    renewal::report_failures(cx, &inventory).await;
+    Box::pin(problems::report_problems(cx, &inventory)).await?;
     if has_role {
         Box::pin(renewal::check_renewal_info(cx, &inventory)).await?;
     }
@@ -137,60 +132,6 @@ async fn order_due(
     result
 }
 
-/// The last two labels of a domain. For `a.co.uk`, that is broader than the registered domain, and
-/// so on the safe side.
-fn find_base_domain(name: &str) -> &str {
-    name.rmatch_indices('.').nth(1).map_or(name, |(at, _)| &name[at + 1..])
-}
-
-/// The orders that count towards the limits for domains that are not configured.
-struct OrderBudget<'a> {
-    this_hour: usize,
-    /// First certificates by base domain; `None` if the authority has no weekly limit.
-    this_week: Option<BTreeMap<&'a str, usize>>,
-}
-
-impl<'a> OrderBudget<'a> {
-    fn new(inventory: &'a Inventory<'_>, now: Timestamp) -> Self {
-        let mut this_hour = 0;
-        let mut this_week = BTreeMap::new();
-        let is_recent = |at: Timestamp, span: Duration| {
-            at.after(span) > now && !inventory.latest_time.is_misdated(at)
-        };
-        for (name, state) in
-            inventory.domains.iter().filter(|(name, _)| !inventory.is_configured(name))
-        {
-            this_hour += usize::from(is_recent(state.order.began, HOUR));
-            let own = state.certificate.as_ref().filter(|found| !inventory.is_foreign(found));
-            let issuance = own.and_then(|found| found.issuance.as_ref());
-            if issuance.is_some_and(|issuance| is_recent(issuance.first_obtained, WEEK)) {
-                *this_week.entry(find_base_domain(name)).or_default() += 1;
-            }
-        }
-        let is_limited = inventory.authority.directory == LETS_ENCRYPT_DIRECTORY;
-        Self { this_hour, this_week: is_limited.then_some(this_week) }
-    }
-
-    /// Counts an order, or fails with the limit that it would exceed.
-    fn admit_order(&mut self, name: &'a str, is_renewal: bool) -> Result<(), String> {
-        if self.this_hour >= ORDERS_PER_HOUR {
-            return Err(format!("{ORDERS_PER_HOUR} were ordered in an hour"));
-        }
-        if let Some(this_week) = self.this_week.as_mut().filter(|_| !is_renewal) {
-            let base = find_base_domain(name);
-            let count = this_week.entry(base).or_default();
-            if *count >= NEW_CERTIFICATES_PER_WEEK {
-                return Err(format!(
-                    "{count} were issued below {base} in a week, and Let's Encrypt allows 50"
-                ));
-            }
-            *count += 1;
-        }
-        self.this_hour += 1;
-        Ok(())
-    }
-}
-
 /// The domains whose certificates are to be ordered now. The configured ones come first.
 async fn list_due_domains<'a>(
     cx: &Cx,
@@ -210,28 +151,59 @@ async fn list_due_domains<'a>(
     let mut budget = OrderBudget::new(inventory, now);
     for (name, state) in others {
         let certificate = state.certificate.as_ref();
-        if certificate.is_none() && !wanted.contains(name) {
+        if certificate.is_none() && !wanted.contains(name) && !state.order.awaits_second_method(now)
+        {
             continue;
         }
         if site::find_domain_owner(cx, name).await?.is_none() {
-            if let Some(certificate) = certificate {
+            // Another node may serve this domain by its own configuration.
+            let agreed = cx.view().agreed_time(cx.now());
+            let is_expired = |found: &&CertificateSummary| {
+                agreed.is_some_and(|it| it.has_reached(found.valid.until))
+            };
+            if let Some(certificate) = certificate.filter(is_expired) {
                 delete_certificate(cx, name, &certificate.id).await?;
             }
             continue;
         }
         let is_renewal = certificate.is_some_and(|found| !inventory.is_foreign(found));
-        match budget.admit_order(name, is_renewal) {
-            Ok(()) => due.push((name, state)),
-            Err(limit) if wanted.contains(name) => {
-                log::warn!("no TLS certificate for {name} yet: {limit}")
+        if !is_renewal && let Err(limit) = budget.admit_order(name) {
+            // A foreign certificate is replaced without a visit.
+            if certificate.is_none() {
+                record_limit(cx, (name, &state.order), &limit).await?;
             }
-            Err(limit) => log::debug!("the renewal of the TLS certificate {name} waits: {limit}"),
+            continue;
         }
+        due.push((name, state));
     }
     Ok(due)
 }
 
-/// Deletes a certificate that is due for renewal, and that no bucket needs any more.
+/// Stores the limit for which a domain gets no certificate yet, so that the status can name it.
+async fn record_limit(
+    cx: &Cx,
+    (name, known): (&str, &OrderState),
+    limit: &str,
+) -> Result<(), PeerError> {
+    let now = cx.own_time().date();
+    let error = Some(format!("it must wait, because {limit}"));
+    // Each visit comes here, and must not cause a write.
+    if known.error == error && now < known.next.after(HOUR) {
+        return Ok(());
+    }
+    note!("no TLS certificate for {name} yet: {limit}");
+    let recorded = edit_setting(cx, &ORDERS, name, |row| {
+        let state = ORDERS.parse(row)?.unwrap_or_default();
+        if !is_claimed(cx, &state) {
+            let next = state.next.max(now);
+            ORDERS.set(row, Some(&OrderState { error: error.clone(), next, ..state }), now);
+        }
+        Ok(())
+    });
+    recorded.await.map(drop)
+}
+
+/// Deletes a certificate that has expired, and that no bucket needs any more.
 async fn delete_certificate(cx: &Cx, name: &str, id: &str) -> Result<(), PeerError> {
     log::info!(
         "deleting the TLS certificate {name}: no website and no public bucket has this domain"
@@ -310,7 +282,11 @@ async fn obtain_certificate(
             let issued = Certificate { issuance: Some(issuance), ..issued };
             write_setting(cx, &CERTIFICATES, name, Some(&issued)).await?;
             log::info!("new TLS certificate for {name}");
-            OrderState { began: state.began, ..OrderState::default() }
+            let mut ended = OrderState { began: state.began, ..OrderState::default() };
+            if obtained >= issued.valid.renewal_time() {
+                ended.next = obtained.after(WRONG_CLOCK_DELAY);
+            }
+            ended
         }
         Err(OrderError::Peer(error)) => return Err(error),
         Err(OrderError::Acme(error)) => record_failure(cx, inventory, name, &state, &error),
@@ -334,7 +310,7 @@ fn record_failure(
     let has_retry_after = retry_after >= delay;
     let delay = delay.max(retry_after);
     let wait = span::format_duration(delay);
-    log::warn!("cannot get a TLS certificate for {name}: {error}; retrying in {wait}");
+    note!("cannot get a TLS certificate for {name}: {error}; retrying in {wait}");
     OrderState {
         began: state.began,
         failures: state.failures,
@@ -478,42 +454,4 @@ async fn load_or_create_account(cx: &Cx, authority: &Authority) -> Result<Accoun
         Ok(())
     });
     Ok(ACCOUNTS.parse(&row.await?)?.unwrap_or(created))
-}
-
-/// Reports the certificate that expires first, or a missing one, for the status.
-async fn report_first_expiry(cx: &Cx, inventory: &Inventory<'_>) {
-    let is_listed = |(name, state): &(&String, &DomainState)| {
-        state.certificate.is_some() || inventory.is_configured(name)
-    };
-    let infos = inventory.domains.iter().filter(is_listed);
-    let infos = infos.map(|(name, state)| describe_certificate(inventory, name, state));
-    // A missing certificate with an error comes before one that is yet to be ordered.
-    let first =
-        infos.min_by_key(|info| (info.valid.map(|valid| valid.until), info.error.is_none()));
-    cx.ask(control::ReportCertificate(first)).await;
-}
-
-/// A certificate of another authority counts as missing if it is not about to be replaced: clients
-/// may not trust it.
-fn describe_certificate(
-    inventory: &Inventory<'_>,
-    name: &str,
-    state: &DomainState,
-) -> CertificateInfo {
-    let name = name.to_owned();
-    let error = state.order.error.clone();
-    let foreign = state.certificate.as_ref().filter(|found| inventory.is_foreign(found));
-    let obstacle = foreign.and_then(|found| match inventory.is_superseded(found) {
-        true => error.clone(),
-        false => Some(
-            "another node has ordered it; set the same directory in [tls.acme] on all nodes"
-                .to_owned(),
-        ),
-    });
-    let Some(obstacle) = obstacle else {
-        let valid = state.certificate.as_ref().map(|found| found.valid);
-        return CertificateInfo { name, valid, error };
-    };
-    let error = format!("clients still get the certificate of another authority: {obstacle}");
-    CertificateInfo { name, valid: None, error: Some(error) }
 }

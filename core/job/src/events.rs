@@ -5,6 +5,7 @@
 //! next one tries. So each event is delivered at least once, and rarely twice.
 
 use std::{
+    mem::take,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
@@ -13,6 +14,8 @@ use mews_base::{backoff::Backoff, id::Position, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
     flow::Window,
+    options::clean_text,
+    problem::{self, Problem, Subject, code, format_id},
     quorum,
     task::{Cx, Reason},
     view::View,
@@ -26,7 +29,7 @@ use mews_domain::{
 };
 use mews_store::{
     Op, Read, Rows, Stored, Table,
-    events::{QueueRow, queue_key},
+    events::{QUEUE_MAX, QueueRow, queue_key},
     table::{
         self,
         event::{DeliveredRow, EventRow},
@@ -39,6 +42,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     JobOutcome,
     pacing::{TimeSlice, order_for_turn},
+    report::note,
     rows::{commit_local, commit_quorum, merge_op, parse_position, remove_op, scan_from},
 };
 
@@ -55,9 +59,15 @@ const EVENT_AGE_MAX: Duration = Duration::from_hours(3 * 24);
 /// For each webhook.
 const CONCURRENT_DELIVERIES: usize = 16;
 
-/// Consecutive failures after which a webhook is logged as down. A single refused event is not
-/// worth a log line.
+/// The failures after which a webhook is a problem. A receiver that restarts causes fewer.
 const FAILURES_UNTIL_DOWN: u32 = 3;
+
+/// The statuses by which a receiver rejects one event, and may still take the others. After any
+/// other status, such as 401 or 503, it must not get the whole queue at once.
+const REJECTIONS: [u16; 4] = [400, 413, 415, 422];
+
+/// The time until rejected events are tried again.
+const REJECTION_PAUSE: Duration = Duration::from_mins(5);
 
 /// The pauses after failures.
 const BACKOFF: Backoff = Backoff::from_secs(1, 300);
@@ -69,7 +79,7 @@ const REFUSAL_BACKOFF: Backoff = Backoff::from_secs(1, 10);
 /// How this node's deliveries to a webhook went.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateRow {
-    /// Failures since the last success.
+    /// Failures since the last success, without the rejections of single events.
     #[serde(rename = "f")]
     pub failures: u32,
     /// The last failure.
@@ -86,6 +96,40 @@ pub struct StateRow {
     /// The number of events that have found the queue full, as last logged.
     #[serde(rename = "d")]
     logged_drops: u64,
+    #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
+    setback: Option<Setback>,
+}
+
+/// The failures of a webhook, for as long as one of their events, or an older one, still waits.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Setback {
+    #[serde(rename = "c")]
+    count: u32,
+    /// The key after the last event that has failed.
+    #[serde(rename = "f", with = "serde_bytes")]
+    failed_until: Vec<u8>,
+    /// The key after the last rejected event. Rounds begin there, so that new events do not wait.
+    #[serde(rename = "r", with = "serde_bytes")]
+    rejected_until: Vec<u8>,
+    /// When a round begins at the start again. It is set only after a round has reached the end, or
+    /// many rejected events could keep all rounds from the new ones.
+    #[serde(rename = "t")]
+    return_at: Option<Timestamp>,
+}
+
+impl StateRow {
+    fn record_failure(&mut self, event_key: &[u8], reason: String) -> &mut Setback {
+        self.error = reason;
+        let setback = self.setback.get_or_insert_default();
+        setback.count = setback.count.saturating_add(1);
+        setback.failed_until = key::successor(event_key).max(take(&mut setback.failed_until));
+        setback
+    }
+
+    /// Whether events have failed since the queue was last free of failed ones.
+    pub fn has_failed_events(&self) -> bool {
+        self.setback.is_some()
+    }
 }
 
 mews_store::impl_decode!(StateRow);
@@ -108,33 +152,67 @@ pub async fn read_state(cx: &Cx, webhook: &str) -> Result<(QueueRow, StateRow), 
 /// done.
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     prune_delivered(cx).await?;
-    let webhooks = list_queued_webhooks(cx).await?;
-    if webhooks.is_empty() || cx.view().ring.version() == 0 {
-        return Ok(JobOutcome::Done);
+    let mut webhooks = list_queued_webhooks(cx).await?;
+    if !webhooks.is_empty() && cx.view().ring.version() > 0 {
+        serve_webhooks(cx, &webhooks).await?;
+        webhooks = list_queued_webhooks(cx).await?;
     }
+    let mut problems = Vec::new();
+    for webhook in &webhooks {
+        problems.extend(find_problem(cx, webhook).await?);
+    }
+    problem::report(cx, code::WEBHOOK_FAILING, problems).await;
+    Ok(JobOutcome::Done)
+}
+
+async fn serve_webhooks(cx: &Cx, webhooks: &[QueuedWebhook]) -> Result<(), PeerError> {
     let slice = TimeSlice::begin_with_preparation(cx);
     let busy_webhooks = AtomicUsize::new(webhooks.len());
     let mut window = Window::new(webhooks.len());
-    for webhook in &webhooks {
+    for webhook in webhooks {
         window.push(serve_webhook(cx, webhook, slice, &busy_webhooks));
     }
     let mut ended = Ok(());
     while let Some(each) = window.next().await {
         ended = ended.and(each);
     }
-    ended.map(|()| JobOutcome::Done)
+    ended
 }
 
-/// The webhooks with events on this node.
-async fn list_queued_webhooks(cx: &Cx) -> Result<Vec<String>, PeerError> {
+async fn find_problem(cx: &Cx, webhook: &QueuedWebhook) -> Result<Option<Problem>, PeerError> {
+    let QueuedWebhook { name, first_key } = webhook;
+    let (queue, state) = read_state(cx, name).await?;
+    let is_down = |it: &Setback| it.count >= FAILURES_UNTIL_DOWN && *first_key < it.failed_until;
+    let reason = if !cx.view().config.has_webhook(name) {
+        format!("it is not in the configuration of {}", format_id(cx.view().node))
+    } else if state.setback.as_ref().is_some_and(is_down) {
+        clean_text(&state.error)
+    } else if queue.waiting >= QUEUE_MAX / 10 * 9 {
+        "it takes them too slowly, and its queue is nearly full".to_owned()
+    } else {
+        return Ok(None);
+    };
+    let seen = format!("Events are waiting for the webhook {name}: {reason}.");
+    let problem = code::WEBHOOK_FAILING.report(Subject::Job(name.clone()), seen);
+    Ok(Some(problem.acceptable("failing".to_owned())))
+}
+
+/// A webhook with events on this node.
+struct QueuedWebhook {
+    name: String,
+    /// That of its oldest event.
+    first_key: Vec<u8>,
+}
+
+async fn list_queued_webhooks(cx: &Cx) -> Result<Vec<QueuedWebhook>, PeerError> {
     let mut webhooks = Vec::new();
     let mut from = Some(Vec::new());
     while let Some(start) = from {
         let page = Pager::local(cx, Table::Event, (start, None)).limit(1).first_page().await?;
         let Some((row_key, _)) = page.rows.first() else { break };
-        let webhook = key::webhook_of(row_key).unwrap_or_default();
-        (_, from) = key::webhook_range(webhook);
-        webhooks.push(webhook.to_owned());
+        let name = key::webhook_of(row_key).unwrap_or_default();
+        (_, from) = key::webhook_range(name);
+        webhooks.push(QueuedWebhook { name: name.to_owned(), first_key: row_key.clone() });
     }
     Ok(webhooks)
 }
@@ -164,11 +242,11 @@ async fn prune_delivered(cx: &Cx) -> Result<(), PeerError> {
 /// first round.
 async fn serve_webhook(
     cx: &Cx,
-    webhook: &str,
+    webhook: &QueuedWebhook,
     slice: TimeSlice,
     busy_webhooks: &AtomicUsize,
 ) -> Result<(), PeerError> {
-    let queue = WebhookQueue { cx, webhook, slice };
+    let queue = WebhookQueue { cx, webhook: &webhook.name, first_key: &webhook.first_key, slice };
     let first = queue.run_round().await;
     busy_webhooks.fetch_sub(1, Relaxed);
     first?;
@@ -191,7 +269,9 @@ enum DeliveryResult {
     Done,
     /// Too few replicas respond, so it is unknown whether the write is durable.
     NoQuorum,
-    /// The webhook responded with an error status.
+    /// The webhook responded with one of the [`REJECTIONS`].
+    Rejected(String),
+    /// The webhook responded with another error status.
     Refused(String),
     /// The webhook did not answer.
     Failed(String),
@@ -203,27 +283,38 @@ enum DeliveryResult {
 struct WebhookQueue<'a> {
     cx: &'a Cx,
     webhook: &'a str,
+    /// That of the oldest event at the start of the run.
+    first_key: &'a [u8],
     slice: TimeSlice,
 }
 
 impl WebhookQueue<'_> {
     /// Tries each event once, but stops after a failure. The next round begins behind it.
     async fn run_round(self) -> Result<(), PeerError> {
-        let Self { cx, webhook, slice } = self;
+        let Self { cx, webhook, first_key, slice } = self;
         let (queue, mut state) = read_state(cx, webhook).await?;
         let now = cx.own_time().date();
+        if state.setback.take_if(|setback| *first_key >= *setback.failed_until).is_some() {
+            self.save_state(&state).await?;
+        }
         if state.next_attempt.is_pending(now, BACKOFF.max) {
             return Ok(());
         }
         if queue.dropped > state.logged_drops {
             let dropped = queue.dropped - state.logged_drops;
-            log::warn!("webhook {webhook}: its queue is full; dropped {dropped} events");
+            note!("webhook {webhook}: its queue is full; dropped {dropped} events");
             state.logged_drops = queue.dropped;
             self.save_state(&state).await?;
         }
         let (first, until) = key::webhook_range(webhook);
-        let is_resumed = !state.resume_key.is_empty();
-        let from = first.max(std::mem::take(&mut state.resume_key));
+        let saved = state.clone();
+        if let Some(setback) = &mut state.setback
+            && setback.return_at.take_if(|at| !at.is_pending(now, REJECTION_PAUSE)).is_some()
+        {
+            setback.rejected_until.clear();
+        }
+        let rejected_until = state.setback.as_ref().map_or_default(|it| it.rejected_until.clone());
+        let from = first.max(rejected_until).max(take(&mut state.resume_key));
         let mut pager = Pager::local(cx, Table::Event, (from, until));
         while !slice.is_over(cx)
             && let Some(rows) = pager.next_page().await?
@@ -233,16 +324,17 @@ impl WebhookQueue<'_> {
                 return Ok(());
             }
         }
-        if pager.has_more() {
-            return Ok(());
+        if !pager.has_more() {
+            if let Some(setback) = state.setback.as_mut().filter(|it| !it.rejected_until.is_empty())
+            {
+                setback.return_at.get_or_insert(cx.own_time().after(REJECTION_PAUSE));
+            }
+            if !cx.view().config.has_webhook(webhook) {
+                // There are only old events to drop.
+                state.next_attempt = cx.own_time().after(BACKOFF.max);
+            }
         }
-        let is_configured = cx.view().config.has_webhook(webhook);
-        if !is_configured {
-            // There are only old events to drop.
-            state.next_attempt = cx.own_time().after(BACKOFF.max);
-        }
-        // The next round begins at the start again.
-        if is_resumed || !is_configured {
+        if state != saved {
             self.save_state(&state).await?;
         }
         Ok(())
@@ -268,7 +360,7 @@ impl WebhookQueue<'_> {
                 Ok(event) => event,
                 Err(error) => {
                     // Other replicas have it, too.
-                    log::error!("dropping a damaged event for webhook {webhook}: {error}");
+                    note!("dropping a damaged event for webhook {webhook}: {error}");
                     ops.push(remove_op(Table::Event, row_key));
                     continue;
                 }
@@ -295,7 +387,7 @@ impl WebhookQueue<'_> {
             }
         }
         if expired > 0 {
-            log::warn!("webhook {webhook}: dropped {expired} events that were three days old");
+            note!("webhook {webhook}: dropped {expired} events that were three days old");
             state.expired += expired;
             self.save_state(state).await?;
         }
@@ -331,12 +423,18 @@ impl WebhookQueue<'_> {
                         log::info!("webhook {}: it accepts events again", self.webhook);
                     }
                     state.failures = 0;
-                    state.error = String::new();
                     self.save_state(state).await?;
                 }
                 DeliveryResult::Done | DeliveryResult::TestFailed => {}
                 DeliveryResult::NoQuorum => {
                     stopped.get_or_insert((queued, None));
+                }
+                DeliveryResult::Rejected(reason) => {
+                    let setback = state.record_failure(&queued.key, reason);
+                    // An event that has ended the round must not be skipped with this one.
+                    if stopped.is_none() {
+                        setback.rejected_until = key::successor(&queued.key);
+                    }
                 }
                 DeliveryResult::Refused(reason) => {
                     stopped.get_or_insert((queued, Some((reason, REFUSAL_BACKOFF))));
@@ -351,9 +449,9 @@ impl WebhookQueue<'_> {
             let pause = backoff.delay(state.failures);
             state.failures = state.failures.saturating_add(1);
             if state.failures == FAILURES_UNTIL_DOWN {
-                log::warn!("webhook {}: {reason}; its events wait", self.webhook);
+                note!("webhook {}: {reason}; its events wait", self.webhook);
             }
-            state.error = reason;
+            state.record_failure(&queued.key, reason);
             state.next_attempt = self.cx.own_time().after(pause);
         }
         state.resume_key = key::successor(&queued.key);
@@ -390,15 +488,21 @@ impl WebhookQueue<'_> {
         let body = to_json(event, &cx.view().config.region).to_string();
         let mut result = match cx.notify_webhook(webhook, body).await {
             Ok(200..=299) => DeliveryResult::Done,
+            Ok(status) if REJECTIONS.contains(&status) => {
+                DeliveryResult::Rejected(format!("it answered {status}"))
+            }
             Ok(status) => DeliveryResult::Refused(format!("it answered {status}")),
             Err(reason) => DeliveryResult::Failed(reason),
         };
-        if let DeliveryResult::Refused(reason) | DeliveryResult::Failed(reason) = &result {
+        if let DeliveryResult::Rejected(reason)
+        | DeliveryResult::Refused(reason)
+        | DeliveryResult::Failed(reason) = &result
+        {
             cx.view().metrics.events.failed.increment();
             if event.name != TEST_EVENT {
                 return Ok(result);
             }
-            log::warn!("webhook {webhook}: the test event failed, and is not repeated: {reason}");
+            note!("webhook {webhook}: the test event failed, and is not repeated: {reason}");
             result = DeliveryResult::TestFailed;
         } else {
             cx.view().metrics.events.delivered.increment();

@@ -23,9 +23,10 @@ use crate::{
         stale_intent::{find_stale_referrer, is_own_intent},
         veto::{CleanupError, Deletion},
     },
-    outcome::{choose_level, judge_error},
+    outcome::report_error,
     pacing::rest_after_page,
     pass::RowPass,
+    report::{NEXT_RUN, fail},
     rows::{is_database_failure, malformed_key},
 };
 
@@ -49,7 +50,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                 Ok(None) => continue,
                 Err(error) => {
                     // A damaged row does not block the others.
-                    log::error!("intent {}: {error}", hex::encode(&row_key));
+                    fail!(cx, NEXT_RUN, "intent {}: {error}", hex::encode(&row_key));
                     verdict = JobOutcome::Failed;
                     continue;
                 }
@@ -65,10 +66,8 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                     return Err(error);
                 }
                 Err(CleanupError::Failed(error)) => {
-                    let outcome = judge_error(cx, &error).await;
-                    let level = choose_level(outcome, &error);
-                    log::log!(level, "cannot drop data {:?}, retrying later: {error}", data.id);
-                    verdict = verdict.and(outcome);
+                    let item = format!("cannot drop data {:?}", data.id);
+                    verdict = verdict.and(report_error(cx, &item, &error).await);
                 }
             }
             // Check after each drop, because it asks other nodes, and a whole page could take

@@ -11,7 +11,7 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | helpers | `rows`, `pacing`, `pass`, `outcome`, `row_origin`, [`version_name`], `file_presence` |
+//! | helpers | `rows`, `pacing`, `pass`, `outcome`, `report`, `row_origin`, [`version_name`], `file_presence` |
 //! | the facts that a node records about itself | [`facts`] |
 //! | the rules for deleting | [`gc`]; those for block files are in [`gc::blocks`] |
 //! | the rules for the rows of a returning node | [`returning`] |
@@ -38,6 +38,7 @@ mod queue;
 mod quotas;
 pub mod rebalance;
 pub mod repair;
+mod report;
 mod reshard;
 pub mod returning;
 mod row_origin;
@@ -58,15 +59,16 @@ use std::sync::Arc;
 use mews_base::seed::Seed;
 use mews_cluster::{
     job::SavedPosition,
-    task::{Cx, Task},
+    task::{Cx, JobFailures, Task},
     view::View,
 };
 use mews_domain::pager::PAGE_ROWS;
 use mews_store::Stored;
 
 use crate::{
-    outcome::{choose_level, judge_error},
+    outcome::judge_error,
     pass::RowPass,
+    report::{NEXT_RUN, fail},
     rows::scan_meta,
 };
 
@@ -111,31 +113,38 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
         let outcome = if is_stalled { Ok(JobOutcome::Stalled(NO_PROGRESS)) } else { outcome };
         let missing = if job.traits().counts_missing_blocks {
             let missing = block::inspect::read_resync_progress(cx).await;
-            missing.inspect_err(|error| log::error!("cannot count missing blocks: {error}")).ok()
+            missing
+                .inspect_err(|error| fail!(cx, NEXT_RUN, "cannot count missing blocks: {error}"))
+                .ok()
         } else {
             None
         };
         let offloaded = if job == Job::Offload {
             let state = rebalance::offload::read_state(cx).await;
-            state.inspect_err(|error| log::error!("cannot read the state of offload: {error}")).ok()
+            state
+                .inspect_err(|error| {
+                    fail!(cx, NEXT_RUN, "cannot read the state of offload: {error}")
+                })
+                .ok()
         } else {
             None
         };
-        let ended = match outcome {
-            Ok(outcome) => JobResult { outcome, error: None, missing, offloaded },
+        let (outcome, error) = match outcome {
+            Ok(outcome) => (outcome, None),
             Err(error) => {
-                let outcome = judge_error(cx, &error).await;
-                log::log!(choose_level(outcome, &error), "{}: {error}", job.name());
-                JobResult { outcome, error: Some(error.to_string()), missing, offloaded }
+                log::debug!("{}: {error}", job.name());
+                (judge_error(cx, &error).await, Some(error.to_string()))
             }
         };
+        let JobFailures { reason, left } = cx.take_job_failures();
+        let ended = JobResult { outcome, error: error.or(reason), left, missing, offloaded };
         slot.set(ended).expect("a job ends once");
     });
     (task, result)
 }
 
 /// Why a job makes no progress.
-const NO_PROGRESS: &str = "each run begins with the same step again; see the log";
+const NO_PROGRESS: &str = "each run begins with the same step again";
 
 /// The encoded position at which the job's next time slice continues. `None` if the job's position
 /// is not checked, and if the database fails: the job then reports that itself.

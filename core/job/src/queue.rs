@@ -44,6 +44,7 @@ use crate::{
         veto::{CleanupError, Deletion},
     },
     pacing::{backoff_since, rest_after_page, run_concurrently, yield_to_requests},
+    report::{NEXT_RUN, fail, note},
     rows::{commit_local, parse_position, remove_op},
 };
 
@@ -135,12 +136,12 @@ async fn process_range(cx: &Cx, range: RowRange) -> Result<JobOutcome, PeerError
                 Ok(job) => others.push((row_key, job)),
                 Err(error) if value.is_damaged() => {
                     // Its data stays until a repair of versions, uploads or block-refs finds it.
-                    log::error!("dropping damaged queue entry {}: {error}", hex::encode(&row_key));
+                    note!("dropping damaged queue entry {}: {error}", hex::encode(&row_key));
                     commit_local(cx, vec![remove_op(Table::Queue, row_key)]).await?;
                 }
                 Err(error) => {
                     // An entry that does not decode cannot be queued again, so it stays.
-                    log::error!("invalid queue entry {}: {error}", hex::encode(&row_key));
+                    fail!(cx, NEXT_RUN, "invalid queue entry {}: {error}", hex::encode(&row_key));
                     verdict = JobOutcome::Failed;
                 }
             }
@@ -451,10 +452,7 @@ async fn postpone_entry(
     let wait = match &error {
         PeerError::Store(StoreError::Engine(_) | StoreError::Closed) => return Err(error),
         PeerError::Store(StoreError::Damaged { .. }) => {
-            log::error!(
-                "{job:?} failed: {error}; retrying in {}",
-                format_seconds(DAMAGED_RETRY_DELAY.as_secs())
-            );
+            fail!(cx, DAMAGED_RETRY_DELAY, "{error}, for {job:?}");
             DAMAGED_RETRY_DELAY
         }
         // A node is away, and `status` names it. The job can wait, for weeks if necessary.
@@ -473,10 +471,7 @@ async fn postpone_entry(
         | PeerError::Full
         | PeerError::MetadataFull
         | PeerError::Disk(_) => {
-            log::error!(
-                "{job:?} failed: {error}; retrying in {}",
-                format_seconds(RETRY_DELAY.as_secs())
-            );
+            fail!(cx, RETRY_DELAY, "{error}, for {job:?}");
             RETRY_DELAY
         }
     };

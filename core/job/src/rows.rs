@@ -11,6 +11,8 @@ use mews_store::{
     table::{self, block::BlockCountRow, key},
 };
 
+use crate::report::note;
+
 /// The first rows of [`Table::Meta`] with this prefix.
 pub(crate) async fn scan_meta(cx: &Cx, prefix: &[u8], limit: usize) -> Result<RowPage, PeerError> {
     Pager::local(cx, Table::Meta, key::prefix_range(prefix)).limit(limit).first_page().await
@@ -42,7 +44,7 @@ pub(crate) async fn load_progress_row<T: table::Decode>(
     warning: &str,
 ) -> Result<Option<T>, PeerError> {
     let row = table::decode_optional(Table::Meta, row.read_encoded(cx).await?);
-    Ok(row.inspect_err(|error| log::warn!("{warning}: {error}")).ok().flatten())
+    Ok(row.inspect_err(|error| note!("{warning}: {error}")).ok().flatten())
 }
 
 /// A page of this node's rows, from this key on.

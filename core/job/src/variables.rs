@@ -250,7 +250,7 @@ fn apply_saved(row: &SavedVariables, tuning: &mut Tuning) {
         let set = Variable::from_name(name).and_then(|variable| variable.set_in(tuning, value));
         if let Err(reason) = set {
             // Set by another release.
-            log::warn!("ignoring the saved setting {name} = {value}: {reason}");
+            log::info!("ignoring the saved setting {name} = {value}: {reason}");
         }
     }
 }

@@ -2,8 +2,6 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/notification-content-structure.html>
 
-use std::sync::Arc;
-
 use mews_base::{id::Position, time::Timestamp};
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
@@ -17,6 +15,8 @@ use mews_store::{
     table::{event::EventSource, object::ObjectRow},
 };
 
+use mews_domain::bucket::find::find_bucket_locally;
+
 use crate::{
     error::S3Error,
     request::{Operation, Request, Requirement},
@@ -28,7 +28,7 @@ pub(super) fn build_context(
     request: &Request,
     sender: Option<&str>,
     bucket: &ResolvedBucket,
-) -> Option<Arc<EventContext>> {
+) -> Option<EventContext> {
     let rules = &bucket.row.notifications.value;
     if rules.is_empty() || request.op.needs() != Requirement::Write {
         return None;
@@ -40,13 +40,26 @@ pub(super) fn build_context(
         Operation::CompleteMultipartUpload => "s3:ObjectCreated:CompleteMultipartUpload",
         _ => "s3:ObjectCreated:Put",
     };
-    Some(Arc::new(EventContext {
+    Some(EventContext {
         rules: rules.clone(),
         bucket: bucket.name.clone(),
         created_event,
         removed_prefix: "s3:ObjectRemoved",
         cause: build_cause(cx, request, sender),
-    }))
+    })
+}
+
+/// The bucket's name in events. Receivers fetch objects by that name, so a local alias stays,
+/// unless it is the global name of another bucket: all owners share the webhooks.
+pub(super) async fn choose_bucket_name(
+    cx: &Cx,
+    bucket: &ResolvedBucket,
+) -> Result<String, S3Error> {
+    let is_global = bucket.row.global_aliases().any(|alias| alias == bucket.name);
+    if is_global || find_bucket_locally(cx, &bucket.name).await?.is_none() {
+        return Ok(bucket.name.clone());
+    }
+    Ok(bucket.row.global_aliases().next().map_or_else(|| bucket.id.to_string(), str::to_owned))
 }
 
 pub(super) fn build_cause(cx: &Cx, request: &Request, sender: Option<&str>) -> EventSource {

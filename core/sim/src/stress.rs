@@ -217,6 +217,7 @@ impl Stress {
         self.read_listed_versions()?;
         self.read_aimed_objects()?;
         self.check_events()?;
+        self.wait_for_sound_jobs()?;
         self.run_disasters()?;
         self.end_holds_at_random()?;
         self.rotate_encryption_key()?;

@@ -151,6 +151,10 @@ pub struct World {
     pub(crate) alerts: Vec<mews_core::alert::Delivery>,
     /// The hosts whose alerts do not arrive.
     pub(crate) offline_hosts: Vec<usize>,
+    /// The orders that the certificate authority refuses before it issues again. With `None`, it
+    /// never issues a certificate.
+    pub(crate) refused_orders: Option<u32>,
+    pub(crate) issued_certificates: u32,
     /// The deletions since the last check, each with its host.
     pub(crate) removals: Vec<(usize, Removal)>,
     pub(crate) drop_check: DropCheck,
@@ -188,6 +192,8 @@ impl World {
             webhook_events: BTreeSet::new(),
             alerts: Vec::new(),
             offline_hosts: Vec::new(),
+            refused_orders: None,
+            issued_certificates: 0,
             removals: Vec::new(),
             drop_check: DropCheck::default(),
             last_copies: LastCopies::default(),

@@ -30,6 +30,8 @@ pub struct TestAuthority {
     pub revoked: Vec<String>,
     /// The error of all further orders and revocations.
     pub order_error: Option<AcmeError>,
+    /// How far the authority's clock is behind that of the host.
+    pub clock_lag: Duration,
     /// Domains for whose certificates clients wait.
     pub wanted_domains: Vec<String>,
     /// The last report for the status.
@@ -69,10 +71,8 @@ impl Host {
                 let state = self.order_state(&order.name);
                 let found = state.challenge.map(|challenge| challenge.token);
                 assert_eq!(found, order.challenge, "the challenge is not answered yet");
-                let valid = Validity {
-                    from: self.now.wall,
-                    until: self.now.wall.after(CERTIFICATE_LIFETIME),
-                };
+                let from = self.now.wall.before(self.authority.clock_lag);
+                let valid = Validity { from, until: from.after(CERTIFICATE_LIFETIME) };
                 let chain = format!("{} from {}", order.name, valid.from.0);
                 Ok(AcmeReport::Issued(Certificate {
                     chain,

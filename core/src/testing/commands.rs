@@ -61,6 +61,10 @@ impl Host {
                 (Arc::clone(&self.view), Origin { request, ..Origin::from_ring(&self.view.ring) })
             },
             |ListWantedCertificates| self.authority.wanted_domains.clone(),
+            |WantCertificate(name)| {
+                self.authority.wanted_domains.push(name);
+                true
+            },
             |SettleCertificate(name)| self.authority.wanted_domains.retain(|it| *it != name),
             |ReportCertificate(info)| self.authority.reported = info,
             |ReportWatch(report)| {

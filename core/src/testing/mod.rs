@@ -78,6 +78,7 @@ pub struct Host {
     /// The rows of each.
     pub snapshot_rows: BTreeMap<crate::effect::SnapshotId, MapStore>,
     pub webhook_events: Vec<String>,
+    pub heartbeats: usize,
     /// The data directories that were taken for new disks.
     pub initialized_disks: Vec<String>,
     pub history: Vec<crate::history::Record>,
@@ -119,6 +120,10 @@ pub struct Faults {
     pub load: Option<(usize, PeerError)>,
     /// Why no webhook can be reached, if so.
     pub webhook: Option<String>,
+    /// Each webhook answers with this status if an event contains this text.
+    pub webhook_refusal: Option<(&'static str, u16)>,
+    /// No alert with a body arrives. A heartbeat has none.
+    pub refuses_alerts: bool,
     /// Why no snapshot can be made, if so.
     pub snapshot: Option<PeerError>,
     /// The snapshots on a disk that is missing.
@@ -177,6 +182,7 @@ impl Host {
             snapshots: Vec::new(),
             snapshot_rows: BTreeMap::new(),
             webhook_events: Vec::new(),
+            heartbeats: 0,
             initialized_disks: Vec::new(),
             now: Now { mono: Instant(0), wall: START },
             history: Vec::new(),

@@ -340,12 +340,21 @@ impl RunningTask {
                 host.initialized_disks.push(path);
                 Completion::Initialized(Ok(()))
             }
-            Effect::Local(LocalEffect::Alert(_)) => {
-                Completion::Alerted(Ok(crate::alert::Receipt::ACCEPTED))
+            Effect::Local(LocalEffect::Alert(delivery)) => {
+                let is_heartbeat =
+                    matches!(*delivery, crate::alert::Delivery::Http { body: None, .. });
+                host.heartbeats += usize::from(is_heartbeat);
+                Completion::Alerted(match host.faults.refuses_alerts && !is_heartbeat {
+                    true => Err("no connection".to_owned()),
+                    false => Ok(crate::alert::Receipt::ACCEPTED),
+                })
             }
             Effect::Local(LocalEffect::Notify { document, .. }) => {
-                let answer = host.faults.webhook.clone().map_or(Ok(200), Err);
-                if answer.is_ok() {
+                let refusal =
+                    host.faults.webhook_refusal.filter(|(text, _)| document.contains(text));
+                let status = refusal.map_or(200, |(_, status)| status);
+                let answer = host.faults.webhook.clone().map_or(Ok(status), Err);
+                if answer == Ok(200) {
                     host.webhook_events.push(document);
                 }
                 Completion::Notified(answer)

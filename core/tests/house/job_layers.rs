@@ -15,6 +15,7 @@ const LAYERS: [(&str, &[&str]); 5] = [
         &[
             "file_presence",
             "outcome",
+            "report",
             "pacing",
             "pages",
             "pass",

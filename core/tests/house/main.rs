@@ -165,6 +165,17 @@ fn comments_wrap_at_100_columns() {
     }
 }
 
+/// Operators do not read logs, so a job must say whether a failure lasts.
+#[test]
+fn jobs_log_warnings_and_errors_only_through_their_reports() {
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("job/src");
+    for file in list_sources(&sources).into_iter().filter(|it| *it != sources.join("report.rs")) {
+        let code = read_code(&file);
+        let found = ["warn!", "error!", "log!"].into_iter().find(|name| code.contains(name));
+        assert_eq!(found, None, "{}: use `fail!` or `note!` of `report`", file.display());
+    }
+}
+
 #[test]
 fn jobs_and_daemon_do_not_depend_on_s3() {
     assert_independent("job", &["s3"]);

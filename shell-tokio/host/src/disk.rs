@@ -178,17 +178,21 @@ fn sync_renamed(paths: &[PathBuf]) -> io::Result<()> {
     }
 }
 
-/// Warns of a directory in which Mews cannot be sure that acknowledged writes survive a power cut.
-pub fn warn_of_fuse(dir: &Path) {
-    match system::is_on_fuse(dir) {
-        Ok(true) => log::warn!(
+/// Whether Mews cannot be sure that acknowledged writes in this directory survive a power cut. Logs
+/// that, too.
+pub fn warn_of_fuse(dir: &Path) -> bool {
+    let is_on_fuse = system::is_on_fuse(dir).unwrap_or_else(|error| {
+        log::warn!("cannot detect the file system of {}: {error}", dir.display());
+        false
+    });
+    if is_on_fuse {
+        log::warn!(
             "{} is on a FUSE file system, which may lose acknowledged writes in a power cut. If it \
              is a pool, use its disks directly",
             dir.display()
-        ),
-        Ok(false) => {}
-        Err(error) => log::warn!("cannot detect the file system of {}: {error}", dir.display()),
+        );
     }
+    is_on_fuse
 }
 
 /// Creates a directory and its parents, durably, with access for the owner only.

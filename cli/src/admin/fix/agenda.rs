@@ -18,6 +18,9 @@ pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// gossip.
 pub(super) const REPORT_TIME: Duration = Duration::from_secs(3);
 
+/// The time after a step for which a daemon that does not answer may be restarting itself.
+const RESTART_TIME: Duration = Duration::from_mins(1);
+
 #[derive(Debug)]
 pub(super) enum Turn<'a> {
     /// Explain it, and ask its question if it has one.
@@ -59,6 +62,10 @@ impl Agenda {
         } else {
             Turn::End
         }
+    }
+
+    pub fn may_cause_restart(&self, now: Instant) -> bool {
+        self.0.values().filter_map(|it| it.applied_at).any(|at| now < at + RESTART_TIME)
     }
 
     /// `applied_at` is set if the daemon has acted on an answer.

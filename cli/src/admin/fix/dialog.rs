@@ -1,6 +1,9 @@
 //! `mews fix` at a terminal.
 
-use std::time::Instant;
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
 
 use mews_admin_api::api::{
     ChoiceKind, ChoiceResp, GetClusterStatusResponse, Refusal, RemedyKind, RemedyResp,
@@ -27,6 +30,8 @@ use crate::{
     terminal,
 };
 
+const RESTART_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 struct Dialog<'a> {
     client: &'a Client,
     args: &'a FixArgs,
@@ -40,7 +45,7 @@ pub(super) fn run(client: &Client, args: &FixArgs) -> Result<Output, Failure> {
     let mut dialog =
         Dialog { client, args, agenda: Agenda::default(), invited: Vec::new(), has_waited: false };
     loop {
-        let status = fetch_status(client)?;
+        let status = dialog.fetch_status()?;
         match dialog.agenda.choose_turn(&status, Instant::now()) {
             Turn::Present(cause) => dialog.present(cause),
             Turn::Wait(_) | Turn::Settle => dialog.wait_for_change()?,
@@ -50,6 +55,18 @@ pub(super) fn run(client: &Client, args: &FixArgs) -> Result<Output, Failure> {
 }
 
 impl Dialog<'_> {
+    /// A step may make the daemon restart itself, as it does for a new disk.
+    fn fetch_status(&self) -> Result<GetClusterStatusResponse, Failure> {
+        loop {
+            match fetch_status(self.client) {
+                Err(Failure::Failed(_)) if self.agenda.may_cause_restart(Instant::now()) => {
+                    thread::sleep(RESTART_POLL_INTERVAL);
+                }
+                status => return status,
+            }
+        }
+    }
+
     fn present(&mut self, cause: Cause<'_>) {
         let remedy = cause.remedy;
         if remedy.kind == RemedyKind::Question {
@@ -184,7 +201,7 @@ impl Dialog<'_> {
             );
         }
         let poll = || {
-            let status = fetch_status(self.client)?;
+            let status = self.fetch_status()?;
             Ok(match self.agenda.choose_turn(&status, Instant::now()) {
                 Turn::Wait(cause) => {
                     let left = format_bytes_left(&status);

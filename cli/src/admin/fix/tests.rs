@@ -71,6 +71,16 @@ fn an_answered_question_is_not_asked_again_unless_its_choices_change() {
 }
 
 #[test]
+fn silent_daemon_may_be_restarting_only_for_a_minute_after_a_step() {
+    let agenda = &mut Agenda::default();
+    let now = Instant::now();
+    assert!(!agenda.may_cause_restart(now));
+    take_turns(agenda, &[build_problem("disk-missing", "question", &["newDisk"])], now);
+    assert!(agenda.may_cause_restart(now + REPORT_TIME));
+    assert!(!agenda.may_cause_restart(now + SETTLE_TIMEOUT));
+}
+
+#[test]
 fn run_does_not_end_before_the_consequences_of_its_step_are_known() {
     let agenda = &mut Agenda::default();
     let now = Instant::now();

@@ -125,8 +125,8 @@ fn describe_taken_name(cluster: &ClusterInventory, name: &String) -> String {
     let origin = holder.and_then(|bucket| bucket.origin.as_ref());
     let origin = origin.map_or_default(|it| format!(" ({} at {})", it.bucket, it.address));
     format!(
-        "not imported, because the copy of another bucket{origin} has its name. Rename one of them, \
-         here with `mews bucket alias` and `mews bucket unalias`"
+        "not imported, because the copy of another bucket{origin} has its name. Rename one of \
+         them, here with `mews bucket alias` and `mews bucket unalias`"
     )
 }
 

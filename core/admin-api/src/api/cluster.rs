@@ -46,6 +46,8 @@ pub struct GetClusterStatusResponse {
     pub jobs: Vec<JobResp>,
     /// The reports of backups that this node has.
     pub backups: Vec<BackupResp>,
+    /// Whether alerts go to a URL or a command. Null if this node cannot tell.
+    pub has_alert_target: Option<bool>,
     pub undo: Option<UndoResp>,
     pub advice: Vec<Advice>,
     /// Everything that needs attention, the most severe first. `advice` has each as a warning.
@@ -297,6 +299,9 @@ pub struct NodeResp {
     pub is_needed_as_relay: bool,
     /// The time that it may be away without an alert; see `SetNodeAbsence`.
     pub may_be_away_secs: Option<u64>,
+    /// Whether it is down, and that time has not run out.
+    #[serde(default)]
+    pub is_away_on_purpose: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,7 +1,8 @@
 //! The job that sends alerts. It needs no quorum, and waits only briefly for any disk or node.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use mews_admin_api::api::AlertTargetResp;
 use mews_base::{backoff::Backoff, id::NodeId, seed::Seed, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
@@ -26,7 +27,7 @@ use super::{
     parse_targets,
     plan::Survey,
 };
-use crate::{accepted, backup, error::AdminError};
+use crate::{accepted, backup, error::AdminError, health};
 
 const ROW_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -46,8 +47,7 @@ pub fn create_alert_task(view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
     let task = Task::new(Job::Alerts.name(), seed, view, |cx| async move {
         let error = send_due_alerts(&cx).await.err().map(|error| error.message);
         let outcome = if error.is_some() { JobOutcome::Failed } else { JobOutcome::Done };
-        let ended = JobResult { outcome, error, missing: None, offloaded: None };
-        slot.set(ended).expect("a job ends once");
+        slot.set(JobResult::new(outcome, error)).expect("a job ends once");
     });
     (task, result)
 }
@@ -69,20 +69,9 @@ async fn send_due_alerts(cx: &Cx) -> Result<(), AdminError> {
         let survey = &Survey::new(backup::read_status_with_backups(cx).await?.0);
         memory.sightings = old.sightings;
         survey.update_sightings(&mut memory.sightings);
-        let sightings = &memory.sightings;
-        let channels = &old.channels;
-        let served = targets.iter().map(|target| async move {
-            let name = target.describe();
-            let mut channel = channels.get(&name.id).cloned().unwrap_or_default();
-            if !matches!(target, Target::Url(it) if it.format == AlertFormat::Heartbeat) {
-                send_due_message(cx, survey, sightings, target, &mut channel).await;
-            } else if may_send(survey, &channel) && survey.has_quorum() {
-                deliver_message(cx, target, &Message::for_test(&survey.status), &mut channel).await;
-                channel.quiet_until = survey.status.now.mono.after(HEARTBEAT_INTERVAL);
-            }
-            (name, channel)
-        });
-        for (name, channel) in join_all(served.collect()).await {
+        for (name, channel) in
+            serve_targets(cx, survey, &memory.sightings, &targets, &old.channels).await
+        {
             if let Some((_, error)) = &channel.failure {
                 failures.push(format!("{} ({})", name.address, error.replace('`', "'")));
             }
@@ -100,6 +89,45 @@ async fn send_due_alerts(cx: &Cx) -> Result<(), AdminError> {
     });
     problem::report(cx, code::ALERT_FAILING, failing).await;
     Ok(read.map(drop)?)
+}
+
+/// Sends what is due to each target, and returns the new state of its channel.
+async fn serve_targets(
+    cx: &Cx,
+    survey: &Survey,
+    sightings: &Sightings,
+    targets: &[Target<'_>],
+    channels: &BTreeMap<String, Channel>,
+) -> Vec<(AlertTargetResp, Channel)> {
+    let open_channel = |target: &Target<'_>| {
+        let name = target.describe();
+        let channel = channels.get(&name.id).cloned().unwrap_or_default();
+        (name, channel)
+    };
+    let (monitors, readers): (Vec<_>, Vec<_>) = targets.iter().partition(
+        |target| matches!(target, Target::Url(it) if it.format == AlertFormat::Heartbeat),
+    );
+    let messages = readers.into_iter().map(|target| async move {
+        let (name, mut channel) = open_channel(target);
+        send_due_message(cx, survey, sightings, target, &mut channel).await;
+        (name, channel)
+    });
+    let mut served = join_all(messages.collect()).await;
+    // A missing heartbeat is the last way to reach the operator. A mere warning does not stop it,
+    // or the monitor would stay red for weeks, and miss the end of the store.
+    let is_unheard = !served.is_empty()
+        && served.iter().all(|(_, channel)| channel.failure.is_some())
+        && survey.has_serious_alert();
+    let heartbeats = monitors.into_iter().map(|target| async move {
+        let (name, mut channel) = open_channel(target);
+        if may_send(survey, &channel) && !is_unheard && health::is_serving(&survey.status) {
+            deliver_message(cx, target, &Message::for_test(&survey.status), &mut channel).await;
+            channel.quiet_until = survey.status.now.mono.after(HEARTBEAT_INTERVAL);
+        }
+        (name, channel)
+    });
+    served.extend(join_all(heartbeats.collect()).await);
+    served
 }
 
 /// A failure only delays the end of an acceptance, and its cause is a problem of its own.

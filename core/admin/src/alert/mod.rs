@@ -12,7 +12,7 @@ mod plan;
 mod receipt;
 
 use mews_admin_api::api::{self, ErrorCode};
-use mews_cluster::{alert::Delivery, flow::join_all, task::Cx, view::View};
+use mews_cluster::{alert::Delivery, flow::join_all, node::status::Status, task::Cx, view::View};
 use mews_daemon::webhook::{Url, format_authorization};
 use mews_domain::{
     self as domain,
@@ -47,7 +47,9 @@ impl Target<'_> {
             // Nodes with the same command share the ID, and so send one message together.
             Self::Command(words) => {
                 let hash = blake3::hash(words.join("\0").as_bytes()).to_hex();
-                (hash[..8].to_owned(), "command", words[0].clone())
+                // A whole command line in one word may contain a secret.
+                let program = words[0].split_whitespace().next().unwrap_or_default();
+                (hash[..8].to_owned(), "command", program.to_owned())
             }
         };
         api::AlertTargetResp { id, format: format.to_owned(), address }
@@ -86,6 +88,13 @@ async fn read_targets(cx: &Cx) -> Result<Vec<Target<'_>>, AdminError> {
 
 pub(super) async fn list(cx: &Cx) -> Result<Vec<api::AlertTargetResp>, AdminError> {
     Ok(read_targets(cx).await?.iter().map(Target::describe).collect())
+}
+
+/// Whether any node has a target. `None` if this node cannot tell.
+pub(super) async fn has_target(cx: &Cx, status: &Status) -> Option<bool> {
+    let mut options = status.nodes.iter().filter_map(|node| node.options.as_ref());
+    let has_command = options.any(|options| options.get("alert_command").is_some());
+    Some(has_command || !read_targets(cx).await.ok()?.is_empty())
 }
 
 pub(super) async fn send_test(cx: &Cx) -> Result<Vec<api::AlertTestResp>, AdminError> {
@@ -161,12 +170,17 @@ pub(super) async fn add(
     principal: &AdminPrincipal,
     request: api::AddAlertTargetRequest,
 ) -> Result<api::AlertTargetResp, AdminError> {
+    let has_format = request.format.is_some();
     let mut target = parse_request(cx, request)?;
     let change =
         |targets: &mut Vec<AlertTarget>| match targets.iter_mut().find(|it| it.url == target.url) {
             Some(known) => {
                 // The ID names the alerts that it has received.
                 target.id.clone_from(&known.id);
+                if !has_format {
+                    target.format = known.format;
+                }
+                target.authorization = target.authorization.take().or(known.authorization.take());
                 *known = target.clone();
             }
             None => targets.push(target.clone()),

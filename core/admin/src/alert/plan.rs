@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_base::{id::NodeId, time::Timestamp};
 use mews_cluster::{
     node::status::Status,
-    problem::{AlertDelay, Problem, ProblemKey, Subject, code, format_id},
+    problem::{AlertDelay, Problem, ProblemKey, Severity, Subject, code, format_id},
 };
 use mews_domain::alert::SentAlert;
 
@@ -144,6 +144,11 @@ impl Survey {
     fn deserves_alert(&self, problem: &Problem) -> bool {
         let is_small = find_alert_delay(problem) == AlertDelay::LargeLag && !self.is_lagging;
         !is_small && !self.problems.iter().any(|cause| follows_from(&self.status, problem, cause))
+    }
+
+    /// Whether a problem that is more than a warning deserves an alert.
+    pub fn has_serious_alert(&self) -> bool {
+        self.problems.iter().any(|it| it.severity >= Severity::Error && self.deserves_alert(it))
     }
 
     /// The problems that deserve an alert if they last for another [`BEGIN_DELAY`]. A rule of

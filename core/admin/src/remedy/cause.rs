@@ -36,7 +36,7 @@ pub(crate) fn follows_from(status: &Status, problem: &Problem, cause: &Problem) 
         Cause::OwnDisk | Cause::OwnDiskOrAbsence => {
             is_disk_outage(cause) && problem.node == cause.node
         }
-        Cause::Own | Cause::Separation | Cause::Absence => false,
+        Cause::Own | Cause::External | Cause::Separation | Cause::Absence => false,
     };
     follows_by_table
         || is_cleanup_in_doubt(problem, cause)

@@ -102,10 +102,10 @@ fn a_node_with_a_wrong_clock_blames_itself() {
 #[test]
 fn a_problem_that_is_out_of_sight_is_not_resolved() {
     let mut watcher = Watcher::new();
-    watcher.status.jobs[0].failures = 1;
-    assert_eq!(watcher.watch(20), "Mews problem: job-failing on attic");
+    watcher.status.jobs[0].stall = Some("it waits");
+    assert_eq!(watcher.watch(20), "Mews problem: job-stalled on attic");
     watcher.status.node = watcher.status.nodes[1].id;
-    watcher.status.jobs[0].failures = 0;
+    watcher.status.jobs[0].stall = None;
     assert_eq!(watcher.watch(20), "");
     watcher.status.nodes[0].up = false;
     assert_eq!(watcher.watch(20), "Mews problem: node-down on attic");

@@ -201,7 +201,7 @@ fn each_finding_is_one_problem_whose_severity_decides_the_health() {
     }
 }
 
-fn set_only_disk(node: &mut NodeStatus, state: DiskState) {
+pub(super) fn set_only_disk(node: &mut NodeStatus, state: DiskState) {
     node.disks = vec![DiskStatus { state, seen: Some("cause".to_owned()), ..create_disk("/a") }];
     node.disk = Some(Space { total: 9, available: 0 });
     node.condition.unwritable = state.is_faulty().into();

@@ -140,7 +140,7 @@ impl Node {
             service,
         };
         this.use_saved_lineage(now);
-        this.health.problems.report_settings(now, &mut this.cluster);
+        this.health.problems.report_settings(now, &[], &mut this.cluster);
         if has_blocks {
             this.jobs.require_block_check(now, &mut this.cluster, &mut this.health.problems);
         }

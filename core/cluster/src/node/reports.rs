@@ -97,6 +97,11 @@ impl Node {
         health.disks.announce_database_failure(now, reason, cluster, &mut jobs.schedule)
     }
 
+    /// Reports those of the node's directories that are on FUSE file systems.
+    pub fn record_fuse_dirs(&mut self, now: Now, dirs: &[String]) {
+        self.health.problems.report_settings(now, dirs, &mut self.cluster);
+    }
+
     /// Asks for the certificate of a name, for a client that waits in its TLS handshake. False if
     /// none will come.
     pub fn request_certificate(&mut self, now: Now, name: &str) -> bool {

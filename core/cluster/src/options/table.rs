@@ -52,7 +52,7 @@ pub const OPTIONS: &[(&str, Scope)] = &[
     ("[s3_api] s3_signature_v2", Store(Copied(ValueType::Boolean, read_signature_v2))),
     ("alert_command", Store(Named(read_alert_command))),
     ("[[webhook]] name", Store(Named(read_webhook_names))),
-    ("[[webhook]] url", Store(Private)),
+    ("[[webhook]] url", Store(NamedIfSet(read_webhook_hosts))),
     ("[[webhook]] token", Store(Private)),
     ("[tls.acme] directory", Store(NamedIfSet(read_authority_host))),
     ("[tls.acme] domains", Store(NamedIfSet(read_certificate_domains))),
@@ -168,6 +168,10 @@ fn read_alert_command(config: &Config) -> Option<String> {
 
 fn read_webhook_names(config: &Config) -> Option<String> {
     join_sorted(&config.webhooks)
+}
+
+fn read_webhook_hosts(config: &Config) -> Option<String> {
+    join_sorted(&config.webhook_hosts)
 }
 
 /// The rest of the URL may be a secret.

@@ -186,8 +186,9 @@ codes! {
             it.");
     DISK_MISSING = "disk-missing": Error, Soon, Own, Sound,
         meaning: "A data disk is not mounted, or the node started without it.",
-        way: Ask(Question::Disk, "Mount it. If it is a new disk, run `mews fix`, and keep the old \
-            one until `mews lost` lists nothing.");
+        way: Ask(Question::Disk, "Mount it. If it is dead, mount a new disk at the same path, make \
+            the node's user its owner, and run `mews fix`. Keep the old disk until `mews lost` \
+            lists nothing.");
     DISK_ERRORS = "disk-errors": Warning, Soon, OwnDisk, Sound,
         meaning: "A disk has reported read, write or checksum errors since the last `mews disk \
             clear`.",
@@ -195,8 +196,10 @@ codes! {
             counts keep rising. You can reset them with `mews fix`.");
     DISK_UNWRITABLE = "disk-unwritable": Error, Soon, Own, Sound,
         meaning: "A disk is read-only or failing.",
-        way: Outside("On {node}, check `findmnt` for a read-only mount and `dmesg` for disk \
-            errors. If you replace the disk, keep the old one until `mews lost` lists nothing.");
+        way: Restart("On {node}, check `findmnt` for a read-only mount and `dmesg` for disk \
+            errors. To replace a dead data disk, stop {node}, mount the new disk at the same path, \
+            make the node's user its owner, start {node}, and run `mews fix`. Keep the old disk \
+            until `mews lost` lists nothing.");
     NO_INODES = "no-inodes": Error, Soon, Own, Sound,
         meaning: "A disk has no free inodes.",
         summary: "A disk on {node} has no free inodes.",
@@ -273,8 +276,9 @@ codes! {
 
     // Jobs.
     JOB_FAILING = "job-failing": Warning, Later, Outage, Sound,
-        meaning: "The last run of a background job failed.",
-        way: Wait("The job is retried automatically. See the log on {node} for the error.");
+        meaning: "A background job has failed three times in a row, or has had to postpone some of \
+            its work after an error.",
+        way: Wait("The job is retried automatically.");
     JOB_STALLED = "job-stalled": Warning, Later, Outage, Sound,
         meaning: "A background job is making no progress.",
         summary: "The job {name} is making no progress on {node}.",
@@ -371,13 +375,20 @@ codes! {
             mews.toml in its directory, and restart one node at a time. If the difference is \
             intended, run `mews fix`.");
     CERTIFICATE_EXPIRY = "certificate-expiry": Warning, Soon, Own, Sound,
-        meaning: "A TLS certificate expires soon, has expired, or is missing.",
-        way: Outside("Replace its file, or see `mews tls list` if it is issued through ACME.");
-    CERTIFICATE_RENEWAL = "certificate-renewal": Warning, Soon, Own, Sound,
-        meaning: "The renewal of a TLS certificate has been failing for a day.",
-        way: Outside("See `mews tls list`. Check that the domain and its ports still lead to a \
-            node, then run `mews tls renew DOMAIN`.");
-    ALERT_FAILING = "alert-failing": Warning, Later, Outage, Sound,
+        meaning: "A TLS certificate expires soon, has expired, is missing, or cannot be loaded.",
+        way: Outside("Replace its files, or see `mews tls list` if it is issued through ACME.");
+    CERTIFICATE_RENEWAL = "certificate-renewal": Warning, Soon, External, Sound,
+        meaning: "The renewal of a TLS certificate has been failing for a day, or a website cannot \
+            get its first one.",
+        way: Ask(Question::Weakness, "Check that the domain and its ports still lead to a node, \
+            then run `mews tls renew DOMAIN`. If a website has moved away, disable it with `mews \
+            bucket website BUCKET --deny`.");
+    WEBHOOK_FAILING = "webhook-failing": Warning, Later, External, Sound,
+        meaning: "Events are waiting for a webhook that fails, refuses them, is too slow, or is \
+            not configured. They are dropped after three days.",
+        way: Ask(Question::Weakness, "Check the receiver, and the webhook {name} in the \
+            configuration file of each node.");
+    ALERT_FAILING = "alert-failing": Warning, Later, Own, Sound,
         meaning: "A node could not deliver an alert or a heartbeat.",
         way: Outside("Check the target with `mews alert test --node '*'`.");
     BUCKET_POLICY = "bucket-policy": Warning, Soon, Own, Sound,
@@ -393,8 +404,10 @@ codes! {
         meaning: "`consistency_mode` allows stale reads or lost writes.",
         way: Outside("Remove the setting once you no longer need it.");
     NO_FSYNC = "no-fsync": Warning, Never, Own, Sound,
-        meaning: "A node runs with `metadata_fsync = false`.",
-        way: Outside("Remove the setting, unless you accept that risk.");
+        meaning: "A node runs with `metadata_fsync = false`, or has a directory on a FUSE file \
+            system.",
+        way: ByFinder("Remove the setting, or use the disks directly, unless you accept that \
+            risk.");
 }
 
 /// Whether the problem with this code may have made objects vanish from the listings.

@@ -54,6 +54,7 @@ impl Status {
                 problems.push(problem.on(node.id));
             }
         }
+        problems.extend(self.list_external_problems());
         problems.extend(self.quota_problems.iter().cloned());
         problems.extend(relays::find_problems(self));
         problems.extend(crate::options::find_problem(self));
@@ -66,6 +67,16 @@ impl Status {
             problem.since = Some(since.min(self.now.wall));
         }
         sort::by_key(&mut problems, |problem| Reverse(problem.severity));
+        problems
+    }
+
+    /// Of equal reports, the oldest counts. Those of a node that is down may be outdated.
+    fn list_external_problems(&self) -> Vec<Problem> {
+        let running = self.nodes.iter().filter(|node| node.up && !self.is_locked_out(node.id));
+        let reported = running.flat_map(|node| &node.problems).filter(|it| it.is_external());
+        let mut problems = Vec::from_iter(reported.map(|it| Problem { node: None, ..it.clone() }));
+        sort::by_key(&mut problems, |problem| (problem.key(), problem.since));
+        problems.dedup_by_key(|problem| problem.key());
         problems
     }
 }

@@ -55,6 +55,9 @@ pub enum AlertDelay {
 pub enum Cause {
     /// None, apart from the absence of its own node.
     Own,
+    /// None. Somebody else's service fails, and the stored objects are as safe as ever. Such a
+    /// problem belongs to no node, however many report it.
+    External,
     /// None. Running nodes exchange no data, which explains why they seem to be absent.
     Separation,
     /// The absence of any node, because its remedy needs all nodes. It still causes an alert of its

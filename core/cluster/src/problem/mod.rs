@@ -56,6 +56,7 @@ pub enum Subject {
     Disk(String),
     #[serde(rename = "b")]
     Bucket(String),
+    /// A job, or a webhook of the job `events`.
     #[serde(rename = "j")]
     Job(String),
     #[serde(rename = "k")]
@@ -189,6 +190,11 @@ impl Problem {
         let node = self.node.map_or("this node".to_owned(), format_id);
         let name = self.subject.describe().1.unwrap_or_default();
         text.replace("{node}", &node).replace("{name}", name)
+    }
+
+    /// See [`Cause::External`].
+    pub fn is_external(&self) -> bool {
+        self.kind().is_some_and(|code| code.cause == Cause::External)
     }
 
     pub fn is(&self, code: Code) -> bool {

@@ -231,6 +231,9 @@ pub struct Config {
     pub acme: Option<Authority>,
     /// The names of the webhooks to which this node can deliver events.
     pub webhooks: Vec<String>,
+    /// For each of them, its name with the host and the port of its URL, whose rest may be a
+    /// secret.
+    pub webhook_hosts: Vec<String>,
     /// The program that gets alerts, and its arguments. Empty if there is none.
     pub alert_command: Vec<String>,
 }
@@ -283,6 +286,7 @@ impl Default for Config {
             encryption_keys: Vec::new(),
             acme: None,
             webhooks: Vec::new(),
+            webhook_hosts: Vec::new(),
             alert_command: Vec::new(),
         }
     }

@@ -236,6 +236,7 @@ fn read_setup(
     let rpc = Listen { option: "rpc_bind_addr", address: rpc?, is_optional: false };
     let webhooks = webhooks::read_webhooks(reader, top, &secrets);
     let names = webhooks.iter().map(|webhook| webhook.name.clone()).collect();
+    let hosts = webhooks.iter().map(|it| format!("{} for {}", it.url.authority, it.name)).collect();
     let snapshots_dir = read_path(reader, top, "metadata_snapshots_dir");
     let mut config = read_node_config(reader, top, s3_api, s3_web);
     config.has_snapshots_dir = snapshots_dir.is_some();
@@ -272,6 +273,7 @@ fn read_setup(
             encryption_keys,
             acme,
             webhooks: names,
+            webhook_hosts: hosts,
             alert_command: webhooks::read_alert_command(reader, top),
             console: console.unwrap_or(true),
             ..config

@@ -435,6 +435,16 @@ fn webhooks_need_a_unique_name_and_a_valid_url() {
 }
 
 #[test]
+fn only_host_and_port_of_a_webhook_reach_other_nodes_or_the_log() {
+    let read = |url: &str| format!("{MINIMAL}[[webhook]]\nname = \"a\"\nurl = \"{url}\"\n");
+    let config = parse_setup(&read("https://hooks.test:8443/secret")).config;
+    let options = mews_cluster::options::StoreOptions::from_config(&config);
+    assert_eq!(options.get("[[webhook]] url"), Some("hooks.test:8443 for a"));
+    let message = expect_errors(&read("https://me:hunter2@hooks.test/"));
+    assert!(message.contains("[[webhook]] url") && !message.contains("hunter2"), "{message}");
+}
+
+#[test]
 fn shared_port_needs_distinct_host_names_and_one_protocol() {
     let build = |s3: &str, web: &str| {
         format!(

@@ -52,11 +52,11 @@ pub(super) fn read_webhooks(
         match url.value.parse() {
             Ok(url) => webhooks.push(Webhook { name, url, authorization }),
             Err(()) => {
-                let expected = "must be an address such as \"https://hooks.example.org/mews\"";
-                reader.error_at(
-                    url.line,
-                    format!("[[webhook]] url {expected}, not \"{}\"", url.value),
-                );
+                // The text may contain a password, so it must not reach the log.
+                let text = "[[webhook]] url must be an address such as \
+                            \"https://hooks.example.org/mews\", without USER:PASSWORD@. For a \
+                            secret, use token";
+                reader.error_at(url.line, text.to_owned());
             }
         }
     }

@@ -40,6 +40,7 @@ use super::{inspect, presence};
 use crate::{
     JobOutcome,
     pacing::{TimeSlice, rest_after_page},
+    report::note,
     rows::{
         commit_local, get_value, is_referenced, load_progress_row, merge_op, parse_block, remove_op,
     },
@@ -296,7 +297,7 @@ impl FetchRun<'_> {
             Ok(Outcome::Applied(_)) => {
                 if damaged && let Err(error) = cx.run_chore(BlockChore::Verify(block)).await {
                     // The verification removes the damaged file. The next scrub does that, too.
-                    log::warn!("cannot verify fetched block {block}: {error}");
+                    note!("cannot verify fetched block {block}: {error}");
                 }
                 Ok(FetchOutcome::Fetched { len, received })
             }
@@ -336,19 +337,16 @@ impl FetchRun<'_> {
         let outage = Duration::from_millis(now.0 - first_failure.0);
         let wait = retry_delay(errors).min(BACKOFF.first + outage);
         // The log has one line for a node that is down, and needs none for each of its blocks.
-        let level = if !is_purged
+        let retry = format_seconds(wait.as_secs());
+        let text = format!("cannot fetch block {block}: {reason}; retrying in {retry}");
+        if !is_purged
             && inspect::is_held(cx.view(), block)
             && !reason.has_unreached_holder(cx.view(), block)
         {
-            log::Level::Error
+            note!("{text}");
         } else {
-            log::Level::Debug
-        };
-        log::log!(
-            level,
-            "cannot fetch block {block}: {reason}; retrying in {}",
-            format_seconds(wait.as_secs())
-        );
+            log::debug!("{text}");
+        }
         let row = BlockErrorRow {
             errors,
             first_failure,

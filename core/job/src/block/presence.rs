@@ -35,6 +35,7 @@ use super::inspect;
 use crate::{
     JobOutcome,
     pacing::yield_to_requests,
+    report::note,
     rows::{commit_local, is_referenced, parse_block, scan_from, scan_meta},
 };
 
@@ -248,7 +249,7 @@ async fn passes_quick_check(cx: &Cx, dirs: &DirIdentities) -> Result<bool, PeerE
     for page in list_sample(cx, dirs).await?.chunks(PAGE_ROWS) {
         for block in search_files(cx, page.to_vec(), None).await? {
             if is_unknown_loss(cx, block).await? {
-                log::error!(
+                note!(
                     "block {block} is in use but has no file. Check for a new data directory or a \
                      failed disk. Checking all blocks now and fetching missing ones from other \
                      nodes"

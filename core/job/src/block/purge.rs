@@ -23,6 +23,7 @@ use mews_store::{
 
 use crate::{
     facts::received::build_lost_id,
+    report::note,
     rows::{malformed_key, parse_block_ref},
     version_name::{VersionName, name_version},
 };
@@ -299,9 +300,9 @@ async fn is_locked(cx: &Cx, row: &ObjectRow) -> Result<bool, PeerError> {
     let is_locked_at =
         |time: LockTime| row.lock.is_some_and(|lock| time.forbids_deletion(lock, false));
     if is_locked_at(now.without_doubt()) {
-        log::warn!("a version with lost data stays, because it is protected by object lock");
+        note!("a version with lost data stays, because it is protected by object lock");
     } else if is_locked_at(now) {
-        log::warn!(
+        note!(
             "a version with lost data stays, because its retention has ended only by a clock that \
              has jumped, or while the node was off; if the clock is right, run \
              `mews node confirm clock`"

@@ -34,6 +34,7 @@ use crate::{
     JobOutcome,
     pacing::{TimeSlice, yield_to_requests},
     pass::FilePass,
+    report::note,
     rows::{commit_if, get_value, is_referenced, load_progress_row, parse_block},
 };
 
@@ -388,7 +389,7 @@ async fn verify_block(cx: &Cx, file: ListedFile) -> Result<bool, PeerError> {
         Ok(BlockHealth::Missing) => "missing",
         // A read error counts as damage, and the scrub continues with the other blocks.
         Err(PeerError::Disk(reason)) => {
-            log::error!("scrub: block {block}: {reason}");
+            note!("scrub: block {block}: {reason}");
             super::inspect::queue_retry(cx, &[block]).await?;
             return Ok(false);
         }
@@ -398,7 +399,7 @@ async fn verify_block(cx: &Cx, file: ListedFile) -> Result<bool, PeerError> {
         // The block was dropped, and perhaps deleted, since the page was read.
         return Ok(true);
     }
-    log::error!("scrub: block {block} is {what} and still in use");
+    note!("scrub: block {block} is {what} and still in use");
     super::inspect::queue_retry(cx, &[block]).await?;
     Ok(false)
 }

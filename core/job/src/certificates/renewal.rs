@@ -7,7 +7,6 @@ use mews_base::time::Timestamp;
 use mews_cluster::{
     acme::{AcmeCommand, AcmeErrorKind, AcmeReport, RenewalInfo},
     effect::PeerError,
-    problem::{self, Problem, Subject, code},
     task::Cx,
 };
 use mews_domain::certificate::{ORDERS, OrderState, RENEWAL_PLANS, RenewalPlan};
@@ -15,8 +14,9 @@ use mews_domain::certificate::{ORDERS, OrderState, RENEWAL_PLANS, RenewalPlan};
 use super::{
     DAY, HOUR, MINUTE, edit_setting,
     inventory::{CertificateSummary, DomainState, Inventory},
-    is_claimed, read_certificate, retry_delay, write_setting,
+    is_claimed, read_certificate, write_setting,
 };
+use crate::report::note;
 
 /// Clients that wait for a first certificate also wait for these checks.
 const CHECKS_PER_RUN: usize = 4;
@@ -49,7 +49,7 @@ pub(super) async fn check_renewal_info(
             Ok(AcmeReport::RenewalInfo(None)) => (None, DAY),
             Ok(other) => panic!("asked for renewal information, the host answered {other:?}"),
             Err(error) => {
-                log::warn!("cannot ask when to renew the TLS certificate {name}: {error}");
+                note!("cannot ask when to renew the TLS certificate {name}: {error}");
                 let is_outage = error.kind == AcmeErrorKind::Unavailable;
                 let wait = if is_outage { HOUR } else { CHECK_INTERVAL };
                 (None, wait.max(error.retry_after.unwrap_or_default()))
@@ -69,32 +69,6 @@ pub(super) async fn check_renewal_info(
         }
     }
     Ok(())
-}
-
-/// Reports the renewals that have failed for a day: weeks before a certificate of 90 days is about
-/// to expire.
-pub(super) async fn report_failures(cx: &Cx, inventory: &Inventory<'_>) {
-    let failing = inventory.domains.iter().filter_map(|(name, state)| {
-        let error = state.certificate.as_ref().and(state.order.error.as_ref())?;
-        let is_overdue = match inventory.renewal_time(state) {
-            // A requested renewal has no date, so estimate its age from its retries.
-            Timestamp(0) => {
-                let delays = (1..state.order.failures)
-                    .map(|it| retry_delay(it, inventory.is_configured(name)));
-                delays.sum::<Duration>() >= DAY
-            }
-            due => cx.own_time().date() >= due.after(DAY),
-        };
-        is_overdue.then(|| (name.clone(), error))
-    });
-    let (names, errors): (Vec<_>, Vec<_>) = failing.unzip();
-    let problem = errors.first().map(|error| {
-        let names = problem::join_some(&names);
-        let error = error.replace('`', "'");
-        let seen = format!("The renewal of the TLS certificate {names} keeps failing: {error}.");
-        Problem { is_local: true, ..code::CERTIFICATE_RENEWAL.report(Subject::Cluster, seen) }
-    });
-    problem::report(cx, code::CERTIFICATE_RENEWAL, problem).await;
 }
 
 /// Whether to ask the authority again. An operator's plan stays until its certificate is replaced.

@@ -29,6 +29,7 @@ use mews_store::{
 use crate::{
     facts::offload_progress::{PROGRESS_ROW, Phase},
     pacing::{backoff_since, run_concurrently},
+    report::{NEXT_RUN, fail, note},
     rows::{malformed_key, parse_position, remove_op},
 };
 
@@ -108,7 +109,7 @@ pub(crate) async fn collect_tombstones(
                 groups.entry(HolderGroup { holders, former }).or_default().push(tombstone);
             }
             (Err(error), _) | (_, Err(error)) => {
-                log::error!("dropping an invalid tombstone from the queue: {error}");
+                note!("dropping an invalid tombstone from the queue: {error}");
                 ops.push(remove_op(Table::Queue, tombstone.queue_key));
             }
         }
@@ -248,7 +249,7 @@ async fn split_collectable(
     let flags = match asked {
         Ok(flags) if flags.len() == tombstones.len() => flags,
         Ok(_) => {
-            log::error!("unexpected answer of node {node} to a tombstone request");
+            fail!(cx, NEXT_RUN, "unexpected answer of node {node} to a tombstone request");
             vec![false; tombstones.len()]
         }
         Err(error) if node == cx.view().node => return Err(error),

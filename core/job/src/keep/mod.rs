@@ -42,6 +42,7 @@ use crate::{
     Job, JobOutcome,
     block::inspect,
     facts::catch_up::{self, CATCH_UP_ROW},
+    report::note,
     rows::{commit_if, commit_local, scan_meta},
 };
 
@@ -282,7 +283,7 @@ impl Keeper<'_> {
         match REQUEST_ROW.read(cx).await? {
             None => Ok(()),
             Some(Stored::Damaged) => {
-                log::error!("keep: dropping a damaged request; run the command again");
+                note!("keep: dropping a damaged request; run the command again");
                 commit_local(cx, done).await
             }
             Some(Stored::Sound(KeepRequest::Discard)) => {

@@ -33,6 +33,7 @@ use super::{
 };
 use crate::{
     pacing::rest_after_page,
+    report::{NEXT_RUN, fail},
     rows::{commit_if_unchanged, commit_local, parse_position, remove_op},
 };
 
@@ -92,7 +93,7 @@ impl Keeper<'_> {
             match self.release_versions(&object).await {
                 // Without proof, its versions stay.
                 Err(PeerError::Store(error @ StoreError::Damaged { .. })) => {
-                    log::error!("keep: cannot check an object: {error}");
+                    fail!(cx, NEXT_RUN, "keep: cannot check an object: {error}");
                 }
                 done => done?,
             }

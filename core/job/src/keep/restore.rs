@@ -30,6 +30,7 @@ use super::{
 };
 use crate::{
     pacing::yield_to_requests,
+    report::note,
     rows::{get_row, malformed_key, parse_position, scan_from},
 };
 
@@ -189,7 +190,7 @@ impl Keeper<'_> {
                 | PeerError::Missing
                 | PeerError::Corrupt),
             ) => {
-                log::error!("keep: cannot restore the object at {}: {error}", hex::encode(row_key));
+                note!("keep: cannot restore the object at {}: {error}", hex::encode(row_key));
                 Ok(Outcome::Left)
             }
             done => done,
@@ -236,7 +237,7 @@ impl Keeper<'_> {
         write_back::restore_version(reader, &target, source, current.as_ref()).await?;
         let bucket = bucket.global_aliases().next().map_or_else(|| id.to_string(), str::to_owned);
         let name = format!("{bucket}/{}", String::from_utf8_lossy(&name));
-        log::warn!("keep: restored {name:?} to its contents of {modified}");
+        note!("keep: restored {name:?} to its contents of {modified}");
         Ok(Outcome::Restored)
     }
 

@@ -23,9 +23,10 @@ use super::confirm_rules;
 use crate::{
     Job, JobOutcome,
     gc::veto::{self, CleanupError, Deletion, Scope},
-    outcome::{choose_level, judge_error},
+    outcome::report_error,
     pacing::rest_after_page,
     pass::RowPass,
+    report::{NEXT_RUN, fail},
     rows::is_database_failure,
 };
 
@@ -55,7 +56,13 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                 (Ok(_), Some(_)) => {}
                 // A damaged row does not block the others.
                 (row, _) => {
-                    log::error!("upload {}: damaged row {:?}", hex::encode(&row_key), row.err());
+                    fail!(
+                        cx,
+                        NEXT_RUN,
+                        "upload {}: damaged row {:?}",
+                        hex::encode(&row_key),
+                        row.err()
+                    );
                     verdict = JobOutcome::Failed;
                 }
             }
@@ -73,10 +80,8 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                     }
                     // The other uploads may not need the node that fails.
                     Err(CleanupError::Failed(error)) => {
-                        let outcome = judge_error(cx, &error).await;
-                        let level = choose_level(outcome, &error);
-                        log::log!(level, "cannot abort an upload in bucket {bucket} yet: {error}");
-                        verdict = verdict.and(outcome);
+                        let item = format!("cannot abort an upload in bucket {bucket}");
+                        verdict = verdict.and(report_error(cx, &item, &error).await);
                     }
                 }
             }
@@ -156,7 +161,7 @@ async fn read_buckets(
         match table::decode_optional(Table::Bucket, value) {
             Ok(row) => found.extend(row.map(|row| (bucket, row))),
             Err(error) => {
-                log::error!("bucket {bucket}: {error}");
+                fail!(cx, NEXT_RUN, "bucket {bucket}: {error}");
                 *verdict = JobOutcome::Failed;
             }
         }

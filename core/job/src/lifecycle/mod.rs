@@ -11,6 +11,7 @@ mod remove;
 mod walk;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mews_base::{
     id::{BucketId, Position, RequestId},
@@ -41,6 +42,7 @@ use crate::{
     JobOutcome,
     outcome::{NO_AGREED_TIME, wait_or_fail},
     pacing::{TimeSlice, order_for_turn, yield_to_requests},
+    report::fail,
     rows::is_database_failure,
 };
 
@@ -115,14 +117,13 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         log::info!("lifecycle: removed {} objects, versions and delete markers", pass.removed);
     }
     if pass.skipped > 0 {
-        let skipped = pass.skipped;
+        let text = "lifecycle: skipped some index shards until tomorrow: too few nodes answer";
         let outcome = wait_or_fail(cx).await;
-        let level =
-            if outcome == JobOutcome::Waiting { log::Level::Info } else { log::Level::Warn };
-        log::log!(
-            level,
-            "lifecycle: skipped {skipped} index shards until tomorrow: too few nodes answer"
-        );
+        if outcome == JobOutcome::Waiting {
+            log::info!("{text}");
+        } else {
+            fail!(cx, measure_rest_of_day(now.date()), "{text}");
+        }
         verdict = verdict.map(|verdict| verdict.and(outcome));
     }
     if pass.progress.day != today {
@@ -134,6 +135,11 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         PROGRESS_ROW.save(cx, &pass.progress).await?;
     }
     verdict
+}
+
+/// The time until the next pass, which tries again what this one leaves.
+fn measure_rest_of_day(now: Timestamp) -> Duration {
+    Duration::from_millis(DAY_MILLIS - now.0 % DAY_MILLIS)
 }
 
 async fn load_progress(cx: &Cx) -> Result<LifecycleProgress, PeerError> {
@@ -313,7 +319,7 @@ impl LifecyclePass<'_> {
                     Ok(removed) => self.removed += u64::from(removed),
                     // A damaged row does not block the others.
                     Err(PeerError::Store(error @ StoreError::Damaged { .. })) => {
-                        log::error!("lifecycle: {error}");
+                        fail!(self.cx, measure_rest_of_day(self.now.date()), "lifecycle: {error}");
                     }
                     Err(error) => return Err(error),
                 }

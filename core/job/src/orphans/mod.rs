@@ -17,6 +17,7 @@ use crate::{
         veto::{self, CleanupError, Deletion, Scope},
     },
     pass::{FilePass, PassMemory, RowPass},
+    report::note,
 };
 
 /// Retries the pending unlinks, and then searches for orphans, each for one time slice.
@@ -44,7 +45,7 @@ async fn search_if_allowed(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let quarantine = match veto::request_permit(cx, Deletion::Quarantine, Scope::Node).await {
         Ok(permit) => permit,
         Err(CleanupError::Vetoed(doubt)) => {
-            log::warn!("orphans: skipped, because {}", doubt.describe_wait());
+            note!("orphans: skipped, because {}", doubt.describe_wait());
             return Ok(JobOutcome::Done);
         }
         Err(CleanupError::Failed(error)) => return Err(error),
@@ -52,7 +53,7 @@ async fn search_if_allowed(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if view.corrected_time(cx.now()).date() > cx.own_time().after(CLOCK_JUMP_MAX) {
         // Set nothing aside: the date of a file begins its quarantine, which would end with the
         // correction of the clock.
-        log::warn!("orphans: skipped, because the clock of this node is behind");
+        note!("orphans: skipped, because the clock of this node is behind");
         return Ok(JobOutcome::Done);
     }
     search::run_slice(cx, quarantine).await

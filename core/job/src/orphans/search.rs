@@ -24,6 +24,7 @@ use crate::{
     },
     pacing::{TimeSlice, yield_to_requests},
     pass::FilePass,
+    report::{NEXT_RUN, fail},
     rows::{commit_local, load_progress_row},
 };
 
@@ -186,7 +187,7 @@ impl OrphanSearch {
         self.allowance = Some(left);
         for block in &page.found {
             if let Err(error) = run_orphan_chore(cx, *block, Some(permit)).await {
-                log::warn!("cannot set aside orphaned block {block}: {error}");
+                fail!(cx, NEXT_RUN, "cannot set aside orphaned block {block}: {error}");
                 self.has_failed = true;
             }
         }

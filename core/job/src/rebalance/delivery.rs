@@ -17,6 +17,7 @@ use crate::{
     facts::{damage, offload_progress::HandOverProgress, references::request_restoration_op},
     gc::remains::is_listed,
     repair,
+    report::{NEXT_RUN, fail, note},
     returning::{
         decision::{Answer, LeftTo, decide_after_sending, decide_before_sending, may_be_deleted},
         evidence::{Evidence, HolderRow, Occasion, Purpose, RowState},
@@ -98,7 +99,7 @@ impl HandOver<'_> {
                     doubtful.push((&row.key[..], &row.value[..]));
                 }
                 (Answer::Hold, None) => {
-                    log::error!(
+                    note!(
                         "cannot hand over damaged row {}, and no present holder has it; `mews \
                          status` shows what to do",
                         repair::describe_row(table, row_key)
@@ -247,7 +248,7 @@ impl HandOver<'_> {
             };
             let row = self.examine_row(table, (key, row), answers, at, progress.has_kept_rows);
             if let Err(error) = &row {
-                log::error!("cannot hand over a row, keeping it: {error}");
+                fail!(self.cx, NEXT_RUN, "cannot hand over a row, keeping it: {error}");
                 progress.waiting += 1;
             }
             full_rows.push(row.ok());

@@ -25,6 +25,7 @@ use mews_store::{
 use crate::{
     facts::received::Received,
     pacing::rest_after_page,
+    returning::history::record_bucket_change,
     returning::{
         copies::{Copies, compare_page, page_through},
         local_aliases::settle_local_aliases,
@@ -109,10 +110,8 @@ async fn limit_deletion(
     commit_local(cx, vec![remove_op(Table::Bucket, id.0.to_vec()), Op::merge(id.0, bucket)])
         .await?;
     let name = bucket.find_last_name().map_or_else(|| id.to_string(), str::to_owned);
-    log::warn!(
-        "the bucket {name} was deleted on this node, but the other nodes have stored new objects \
-         in it; it stays with these objects"
-    );
+    let change = "it was deleted on this node, but stays with the new objects of the other nodes";
+    record_bucket_change(cx, (id, &name), change);
     Ok(())
 }
 
@@ -202,10 +201,11 @@ async fn replace_lost_names(cx: &Cx, id: BucketId, mut row: BucketRow) -> Result
         let former = ours.into_iter().chain(theirs).reduce(Row::merge).map(|it| it.bucket);
         let former = former.unwrap_or_default();
         if former.value.is_some_and(|other| other != id) {
-            log::error!(
-                "other buckets have the names {name} and {new_name}; give the bucket {id} a name \
-                 with `mews bucket alias`"
+            let change = format!(
+                "other buckets have its name and {new_name}; name the bucket {id} with mews bucket \
+                 alias"
             );
+            record_bucket_change(cx, (id, &name), &change);
             continue;
         }
         let at = Stamp(alias.at.max(former.at).0.saturating_add(1));
@@ -213,10 +213,8 @@ async fn replace_lost_names(cx: &Cx, id: BucketId, mut row: BucketRow) -> Result
         row.aliases.insert(new_name.clone(), Lww { at, value: true });
         let alias = AliasRow { bucket: Lww { at, value: Some(id) } };
         commit_local(cx, vec![Op::merge(id.0, &row), Op::merge(new_name.as_str(), &alias)]).await?;
-        log::warn!(
-            "another bucket has taken the name {name} while this node was away; its own bucket is \
-             now called {new_name}"
-        );
+        let change = format!("another bucket has taken its name, so it is now called {new_name}");
+        record_bucket_change(cx, (id, &name), &change);
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use super::{Repair, RepairRow, RepairRun, is_running};
 use crate::{
     gc::veto::{self, Deletion, Scope},
     pass::PassMemory,
+    report::note,
     rows::{commit_local, malformed_key},
 };
 
@@ -105,7 +106,7 @@ impl RepairRun<'_> {
         self.row.checked += recounted.counts;
         self.row.repaired += recounted.corrections.len() as u64;
         if !recounted.corrections.is_empty() {
-            log::warn!("corrected the counters of {:?}", recounted.corrections);
+            note!("corrected the counters of {:?}", recounted.corrections);
             let ops = recounted.corrections.iter().cloned().map(Op::Correct);
             commit_local(cx, ops.collect()).await?;
         }

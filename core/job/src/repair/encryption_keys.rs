@@ -17,6 +17,7 @@ use mews_store::{
 
 use super::{RepairRun, is_first_holder};
 use crate::{
+    report::{NEXT_RUN, fail, note},
     rows::{parse_position, scan_from},
     version_name::{VersionName, locate_row, name_version},
 };
@@ -89,12 +90,12 @@ impl RepairRun<'_> {
             match Box::pin(reencrypt_object(cx, &target)).await {
                 Ok(is_rewritten) => self.row.repaired += u64::from(is_rewritten),
                 Err(ReencryptError::Temporary(error)) => {
-                    log::warn!("repair encryption: retrying an object later: {error}");
+                    fail!(cx, NEXT_RUN, "repair encryption: retrying an object later: {error}");
                     return Err(PeerError::Busy);
                 }
                 Err(ReencryptError::Permanent(error)) => {
                     if let Some(name) = name_version(cx, Table::Object, row_key).await? {
-                        log::error!("cannot rewrite {name}: {error}");
+                        note!("cannot rewrite {name}: {error}");
                         self.row.record_unrepaired(name.to_string());
                     }
                 }

@@ -5,7 +5,7 @@ use mews_cluster::{effect::PeerError, task::Cx};
 use mews_store::block::chore::{BlockChore, ListedFile};
 
 use super::{Repair, RepairRun, read_unrepaired};
-use crate::{block::presence, pass::FilePass};
+use crate::{block::presence, pass::FilePass, report::note};
 
 /// The files that a rebalance checks between two rests. The files that move in one step share their
 /// flushes, and only a part of them moves to an added disk, so a smaller step would flush too
@@ -53,9 +53,9 @@ impl RepairRun<'_> {
         self.row.repaired += report.moved;
         for (block, error) in report.failures {
             // A full or dead disk would fill the log with a line for each block.
-            let is_logged = self.row.failed < ERRORS_LOGGED;
-            let level = if is_logged { log::Level::Error } else { log::Level::Debug };
-            log::log!(level, "rebalance: cannot move block {block}: {error}");
+            if self.row.failed < ERRORS_LOGGED {
+                note!("rebalance: cannot move block {block}: {error}");
+            }
             self.row.failed += 1;
         }
         Ok(self.row.advance_to(last))

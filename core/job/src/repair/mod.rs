@@ -38,9 +38,10 @@ use unclaimed::{SearchRow, StepError};
 use crate::{
     JobOutcome,
     facts::{damage::read_damage_count, repairs::PROGRESS_ROWS},
-    outcome::{choose_level, judge_error},
+    outcome::report_error,
     pacing::{TimeSlice, yield_to_requests},
     pass::PassMemory,
+    report::note,
     rows::{commit_local, remove_op, scan_meta},
 };
 
@@ -115,7 +116,7 @@ pub async fn list_running(cx: &Cx) -> Result<Vec<(Repair, RepairRow)>, PeerError
             // The row is damaged or from another release. It contains only progress, so it can go.
             (_, row) => {
                 let name = String::from_utf8_lossy(&key).into_owned();
-                log::warn!("cancelling the unknown or damaged repair {name}: {row:?}");
+                note!("cancelling the unknown or damaged repair {name}: {row:?}");
                 commit_local(cx, vec![remove_op(Table::Meta, key)]).await?;
             }
         }
@@ -183,9 +184,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
             Ok(outcome) => verdict = verdict.and(outcome),
             // A repair that fails does not block the others, and continues from the same position.
             Err(error) => {
-                let outcome = judge_error(cx, &error).await;
-                let level = choose_level(outcome, &error);
-                log::log!(level, "repair {}: {error}", repair.name());
+                let outcome = report_error(cx, &format!("repair {}", repair.name()), &error).await;
                 if verdict != JobOutcome::Failed {
                     verdict = outcome;
                 }

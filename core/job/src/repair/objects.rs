@@ -33,6 +33,7 @@ use mews_store::{
 use super::RepairRun;
 use crate::{
     facts::damage::read_damage_count,
+    report::note,
     returning::held_rows,
     rows::{commit_if, commit_local, parse_position, scan_from, scan_meta},
     version_name::name_version,
@@ -107,7 +108,7 @@ impl RepairRun<'_> {
                 && !is_readable(cx, position, row_key, row.version).await?
                 && let Some(name) = name_version(cx, Table::Object, row_key).await?
             {
-                log::error!("{name} cannot be read: the list of its blocks or parts is lost");
+                note!("{name} cannot be read: the list of its blocks or parts is lost");
                 self.row.record_unrepaired(name.to_string());
             }
         }

@@ -17,6 +17,7 @@ use mews_store::{
 use super::RepairRun;
 use crate::{
     gc::blocks::trashed,
+    report::note,
     rows::{commit_local, full_row_read, parse_position, scan_from},
     trash,
 };
@@ -97,7 +98,7 @@ impl RepairRun<'_> {
         } else if table == Table::Queue {
             // The job `queue` would drop the entry too, but only when the entry is due, which may
             // take days.
-            log::error!("dropping damaged queue entry {}", hex::encode(row_key));
+            note!("dropping damaged queue entry {}", hex::encode(row_key));
             remove_if_damaged(cx, table, row_key).await?;
             true
         } else if is_trash_row(table, row_key) {
@@ -123,7 +124,7 @@ impl RepairRun<'_> {
             self.row.repaired += 1;
         } else {
             self.row.failed += 1;
-            log::error!(
+            note!(
                 "cannot repair damaged row {}; `mews status` shows what to do",
                 describe_row(table, row_key)
             );

@@ -20,6 +20,7 @@ use crate::{
     facts::references::{REQUESTED_PASS, handled_loss_row, request_restoration_op},
     gc::veto::{self, CleanupError, Deletion, Doubt, Permit, Scope},
     outcome::NO_AGREED_TIME,
+    report::note,
     rows::{commit_local, is_database_failure},
 };
 
@@ -208,7 +209,7 @@ impl RepairRun<'_> {
                 return Err(error.into());
             }
             Err(error) if !self.search.may_free() => {
-                log::warn!("repair {}: cannot count all unclaimed data: {error:?}", repair.name());
+                note!("repair {}: cannot count all unclaimed data: {error:?}", repair.name());
                 self.search.is_partial = true;
                 if repair == Repair::BlockRefs {
                     // The restoring may be incomplete, too.
@@ -247,10 +248,7 @@ impl RepairRun<'_> {
         let any_loss = handled_loss_row().read_sound(self.cx).await?;
         let has_lost_rows = own_loss.max(any_loss) > Some(self.search.started);
         if has_lost_rows || *consent != Consent::read_present(self.cx).await {
-            log::warn!(
-                "repair {}: only counting from now on, because of a new loss",
-                repair.name()
-            );
+            note!("repair {}: only counting from now on, because of a new loss", repair.name());
             self.search.consent = None;
         }
         Ok(())

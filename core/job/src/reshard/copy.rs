@@ -36,7 +36,10 @@ use super::{
     BucketMove, KeySlice, STALL_TIMEOUT, is_cluster_stable, run_concurrently, s3_key,
     source::{KeyedRow, ShardReader},
 };
-use crate::rows::{commit_quorum, malformed_key};
+use crate::{
+    report::note,
+    rows::{commit_quorum, malformed_key},
+};
 
 /// Rows of a shard that are copied at a time. One with 10,000 parts needs 3 MiB.
 const CONCURRENT_ROWS: usize = 8;
@@ -446,7 +449,7 @@ impl RowCopy {
         let what =
             format!("{key:?} (version or upload {}) in bucket {bucket} is incomplete", self.id);
         if is_stuck(mover) {
-            log::error!("{what}, and moves as it is; delete it or upload it again");
+            note!("{what}, and moves as it is; delete it or upload it again");
             return Ok(());
         }
         let reason = if mover.reshard.frozen > mover.reshard.moved {

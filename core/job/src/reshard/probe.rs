@@ -9,6 +9,7 @@ use mews_domain::data::intent_op;
 use mews_store::{Batch, Guard, Outcome, table::upload::IntentRow};
 
 use super::copy::deadline_guard;
+use crate::report::{NEXT_RUN, fail};
 
 /// Checks that every node answers, has room for rows, and runs a release that knows of moves.
 /// Changes nothing, because the batch is always too late.
@@ -28,7 +29,11 @@ pub(super) async fn probe_holders(cx: &Cx, bucket: BucketId) -> Result<(), PeerE
     let calls: Vec<_> = nodes.iter().map(|node| (node, cx.commit(*node, batch.clone()))).collect();
     for (node, call) in calls {
         if matches!(call.await?, Outcome::Refused { guard: 0 }) {
-            log::warn!("resharding waits for node {node}, whose clock is hours ahead of this one");
+            fail!(
+                cx,
+                NEXT_RUN,
+                "resharding waits for node {node}, whose clock is hours ahead of this one"
+            );
             return Err(PeerError::Busy);
         }
     }
@@ -48,8 +53,7 @@ pub(super) async fn commit_on_all(cx: &Cx, batch: Batch) -> Result<(), PeerError
     let calls: Vec<_> = nodes.map(|node| (node, cx.commit(*node, batch.clone()))).collect();
     for (node, call) in calls {
         if let Err(error) = call.await {
-            let level = if cx.view().is_up(*node) { log::Level::Warn } else { log::Level::Debug };
-            log::log!(level, "resharding waits for node {node}: {error}");
+            log::debug!("resharding waits for node {node}: {error}");
             return Err(error);
         }
     }

@@ -35,6 +35,7 @@ use super::{
 use crate::{
     facts::references::request_restoration_op,
     gc::remains::is_listed,
+    report::note,
     rows::{commit_local, get_row, malformed_key, parse_position, remove_op},
     version_name::{VersionName, build_version_name},
 };
@@ -263,7 +264,7 @@ pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerErro
                 match plan_publication(cx, held_key, value) {
                     Ok(op) => ops.push(op),
                     Err(error) => {
-                        log::error!("cannot restore a held row, so it stays held: {error}");
+                        note!("cannot restore a held row, so it stays held: {error}");
                         kept += 1;
                         continue;
                     }

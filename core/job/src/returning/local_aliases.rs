@@ -21,6 +21,7 @@ use mews_store::{
 
 use super::{
     copies::{Copies, compare_page, page_through},
+    history::record_bucket_change,
     visibility::read_one,
 };
 use crate::{
@@ -73,7 +74,7 @@ async fn yield_alias(
     let at = Stamp(ours.at.max(theirs.at).0.saturating_add(1));
     key.aliases.insert(name.to_owned(), Lww { at, value: theirs.value });
     if let Some(id) = find_named_bucket(cx, ours).await? {
-        add_new_name(key, name, id, at);
+        add_new_name(cx, key, name, id, at);
     }
     Ok(())
 }
@@ -91,21 +92,25 @@ async fn find_named_bucket(cx: &Cx, alias: &LocalAlias) -> Result<Option<BucketI
     Ok((!is_deleted).then_some(id))
 }
 
-fn add_new_name(key: &mut AccessKeyRow, name: &str, id: BucketId, at: Stamp) {
+fn add_new_name(cx: &Cx, key: &mut AccessKeyRow, name: &str, id: BucketId, at: Stamp) {
     let new_name = build_new_name(name, id);
     let key_name = &key.name.value;
     match key.aliases.get(&new_name).map(|alias| alias.value) {
         None => {
-            log::warn!(
-                "the local alias {name} of the access key {key_name:?} has changed while this node \
-                 was away; its own bucket is now called {new_name}"
+            let change = format!(
+                "the access key {key_name} has given this local alias to another bucket, so this \
+                 one is now called {new_name}"
             );
+            record_bucket_change(cx, (id, name), &change);
             key.aliases.insert(new_name, Lww { at, value: Some(id) });
         }
-        Some(Some(other)) if other != id => log::error!(
-            "the access key {key_name:?} cannot call the bucket {id} {name} or {new_name} any \
-             more; give it a name with `mews bucket alias`"
-        ),
+        Some(Some(other)) if other != id => {
+            let change = format!(
+                "the access key {key_name} has other buckets with this local alias and {new_name}; \
+                 name the bucket {id} with mews bucket alias"
+            );
+            record_bucket_change(cx, (id, name), &change);
+        }
         // Another returning node has added the new name, and the operator may have removed it.
         Some(_) => {}
     }

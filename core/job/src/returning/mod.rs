@@ -9,6 +9,7 @@ pub(crate) mod copies;
 pub(crate) mod decision;
 pub(crate) mod evidence;
 pub mod held_rows;
+pub(crate) mod history;
 pub(crate) mod judge;
 pub(crate) mod local_aliases;
 pub(crate) mod old_drops;

@@ -18,6 +18,7 @@ use crate::{
     facts::{
         loss::record_loss, offload_progress::forget_progress_op, references::request_restoration_op,
     },
+    report::note,
     rows::{commit_if, commit_local, get_value},
 };
 
@@ -57,7 +58,7 @@ pub(crate) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
         Some(_) => true,
     };
     let mut ops = if is_foreign {
-        log::warn!(
+        note!(
             "sync: the database is from another cluster, or names no cluster; objects that \
              the other nodes lack are held back"
         );

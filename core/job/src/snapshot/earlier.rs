@@ -21,7 +21,7 @@ use mews_store::{
 };
 
 use super::{own, unreadable::CHECK_TIMEOUT};
-use crate::Job;
+use crate::{Job, report::note};
 
 /// The most snapshots that one search opens. A bound is needed because each restore leaves a few
 /// snapshots that no database removes.
@@ -83,7 +83,7 @@ pub(crate) async fn search_if_due(cx: &Cx) -> Result<(), PeerError> {
     let mut found = match either(search_snapshots(cx, cluster), timeout).await {
         Either::Left(found) => found?,
         Either::Right(()) => {
-            log::warn!("cannot search the snapshots of earlier clusters: a disk does not answer");
+            note!("cannot search the snapshots of earlier clusters: a disk does not answer");
             EarlierSnapshots::default()
         }
     };
@@ -121,7 +121,7 @@ async fn search_snapshots(cx: &Cx, cluster: ClusterId) -> Result<EarlierSnapshot
             // A lack of memory or of file descriptors passes, so the job retries.
             Err(PeerError::Busy) => return Err(PeerError::Busy),
             Err(error) => {
-                log::warn!("cannot read the snapshot of {}: {error}", date::to_iso8601(id.at));
+                note!("cannot read the snapshot of {}: {error}", date::to_iso8601(id.at));
                 found.is_complete = false;
             }
         }

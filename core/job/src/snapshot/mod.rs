@@ -45,6 +45,7 @@ use crate::{
         blocks::{DAY, expiry, hold, trashed},
         pause::read_boundary,
     },
+    report::note,
     rows::commit_if,
 };
 
@@ -148,7 +149,7 @@ async fn serve_request(cx: &Cx) -> Result<JobOutcome, PeerError> {
         match take::take_for_undo(cx).await {
             Ok(_) => {}
             Err(PeerError::Busy) => return Ok(JobOutcome::Done),
-            Err(error) => log::warn!("cannot make the snapshot that an undo needs: {error}"),
+            Err(error) => note!("cannot make the snapshot that an undo needs: {error}"),
         }
     }
     // A request that has arrived during the copy has another value, and gets a snapshot of its own.

@@ -26,7 +26,7 @@ use mews_store::{
 };
 
 use super::own::{edit_own, to_id};
-use crate::gc::blocks::hold;
+use crate::{gc::blocks::hold, report::note};
 
 /// After a longer gap, the snapshot's name may be from a clock that was behind. Exports choose by
 /// that name.
@@ -62,7 +62,7 @@ pub(super) async fn read_state(cx: &Cx, now: Timestamp) -> Option<CopiedState> {
 
 async fn sum_fingerprints(cx: &Cx, question: CompareQuery) -> Option<Fingerprint> {
     let answer = quorum::read_local(cx, Read::Compare(question)).await;
-    let answer = answer.inspect_err(|error| log::warn!("cannot read the fingerprints: {error}"));
+    let answer = answer.inspect_err(|error| note!("cannot read the fingerprints: {error}"));
     let each = answer.ok()?.into_compared().into_fingerprints()?;
     Some(each.into_iter().fold(Fingerprint::default(), Fingerprint::plus))
 }
@@ -85,7 +85,7 @@ pub(super) async fn renew_if_unchanged(cx: &Cx, own: &[OwnSnapshot]) -> Result<b
     let id = to_id(last);
     let date = date::to_iso8601(id.at);
     if let Err(error) = cx.snapshot(SnapshotCommand::Verify { id, rest: choose_rest(cx) }).await {
-        log::warn!("replacing the daily snapshot of {date}: {error}");
+        note!("replacing the daily snapshot of {date}: {error}");
         return Ok(false);
     }
     let since = cx.view().corrected_time(cx.now()).date();

@@ -24,6 +24,7 @@ use crate::{
         blocks::{entries, expiry::count_spared, hold},
         pause::Boundary,
     },
+    report::note,
 };
 
 /// The daily snapshots that stay for damage: those that a node has by default when it finds the
@@ -164,7 +165,7 @@ pub(super) async fn find_oldest_removable(
 pub(super) async fn remove_for_room(cx: &Cx, id: SnapshotId) -> Result<(), PeerError> {
     let own = list_own(cx, SnapshotKind::Daily).await?;
     let next_at = find_next_complete(&own, id);
-    log::warn!("removing the daily snapshot of {}: its disk lacks room", date::to_iso8601(id.at));
+    note!("removing the daily snapshot of {}: its disk lacks room", date::to_iso8601(id.at));
     hold::edit_daily(cx, id.at, |daily| {
         daily.shortened_until = daily.shortened_until.max(next_at);
         daily.removed_until = daily.replaced_at.max(next_at);

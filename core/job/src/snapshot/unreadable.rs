@@ -24,6 +24,7 @@ use crate::{
         DAY,
         hold::{self, StoredHold},
     },
+    report::note,
 };
 
 /// Longer than a disk takes to spin up.
@@ -108,7 +109,7 @@ pub(crate) async fn check_files(cx: &Cx) -> Result<(), PeerError> {
     let findings = match either(examine_files(cx), timeout).await {
         Either::Left(found) => found?,
         Either::Right(()) => {
-            log::warn!("cannot check the daily snapshots: a disk does not answer");
+            note!("cannot check the daily snapshots: a disk does not answer");
             last.findings.clone()
         }
     };
@@ -130,7 +131,7 @@ async fn examine_files(cx: &Cx) -> Result<Findings, PeerError> {
     let Some(newest) = own.last().map(own::to_id) else { return Ok(findings) };
     let on_disk = cx.snapshot(SnapshotCommand::List { is_daily: true }).await?.ids;
     for id in own.iter().map(own::to_id).filter(|id| !on_disk.contains(id)) {
-        log::warn!("the daily snapshot of {} is on no writable disk", date::to_iso8601(id.at));
+        note!("the daily snapshot of {} is on no writable disk", date::to_iso8601(id.at));
         findings.missing.push(id.at);
     }
     if on_disk.contains(&newest) && fails_to_open(cx, newest).await {
@@ -146,7 +147,7 @@ async fn fails_to_open(cx: &Cx, id: SnapshotId) -> bool {
         // A lack of memory or of file descriptors says nothing about the file.
         Ok(_) | Err(PeerError::Busy) => false,
         Err(error) => {
-            log::warn!("cannot read the daily snapshot of {}: {error}", date::to_iso8601(id.at));
+            note!("cannot read the daily snapshot of {}: {error}", date::to_iso8601(id.at));
             true
         }
     }
@@ -172,7 +173,7 @@ pub(super) async fn replace_if_unreadable(cx: &Cx, newest: Timestamp) -> Result<
         Ok(_) => Ok(()),
         // The status reports the disk already, and its repair is a new occasion.
         Err(error) if check.has_faulty_disk() => {
-            log::warn!("cannot replace the unreadable daily snapshot: {error}");
+            note!("cannot replace the unreadable daily snapshot: {error}");
             cx.ask(control::Remember(AbandonedReplacement(check.occasion))).await;
             Ok(())
         }

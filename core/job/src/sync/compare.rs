@@ -25,6 +25,7 @@ use mews_store::{
 use super::{SyncError, SyncRun};
 use crate::{
     pacing::{run_concurrently, yield_to_requests},
+    report::{NEXT_RUN, fail},
     rows::commit_if,
 };
 
@@ -475,7 +476,7 @@ impl SyncRun<'_> {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(PeerError::Store(error @ StoreError::Damaged { .. })) => {
-                    log::error!("sync: cannot merge a row of node {peer}: {error}");
+                    fail!(self.cx, NEXT_RUN, "sync: cannot merge a row of node {peer}: {error}");
                 }
                 Err(error) => return Err(error),
             }
@@ -530,6 +531,6 @@ fn expect_fingerprints(
 /// An answer that does not fit the question. From this node, it would be a bug. A peer may run
 /// another release.
 pub(super) fn unexpected_response() -> PeerError {
-    log::error!("sync: unexpected answer");
+    log::debug!("sync: unexpected answer");
     PeerError::Malformed
 }

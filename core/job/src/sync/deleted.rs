@@ -49,6 +49,7 @@ use crate::{
         remains::{DataRemains, read_remains},
     },
     pacing::{rest_after_page, run_concurrently},
+    report::note,
     returning::{
         decision::{Answer, decide_after_sending},
         evidence::{Evidence, Finding, HolderRow, Occasion, Reports, Role, RowState},
@@ -260,7 +261,7 @@ impl SyncRun<'_> {
             log::info!("sync: removed {removed} rows that were deleted while this node was down");
         }
         if held > 0 {
-            log::warn!(
+            note!(
                 "sync: holding back {held} objects and uploads that no other node has; see `mews \
                  status`"
             );

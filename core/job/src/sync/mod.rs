@@ -32,6 +32,7 @@ use mews_base::{
 use mews_cluster::{
     effect::PeerError,
     node::{control, pace::WorkKind},
+    problem::format_id,
     problem::{self, Problem, Subject, code},
     task::Cx,
     view::{Replicas, View},
@@ -368,6 +369,7 @@ impl<'a> SyncRun<'a> {
             Err(SyncError::Local(error)) => Err(error),
             Err(SyncError::Peer(error)) => {
                 log::info!("sync: skipped unreachable node {peer}: {error}");
+                self.cx.explain_failure(format!("node {}: {error}", format_id(peer)));
                 self.skipped_reachable |= error != PeerError::Unreachable;
                 self.failed_peers.insert(peer);
                 if matches!(&error, PeerError::Store(error) if is_page_damage(error)) {

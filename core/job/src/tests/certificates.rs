@@ -14,6 +14,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
+mod websites;
+
 const DOMAIN: &str = "s3.example.org";
 const MINUTE: Duration = Duration::from_mins(1);
 const DAY: Duration = Duration::from_hours(24);

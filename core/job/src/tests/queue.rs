@@ -131,7 +131,11 @@ fn queue_item_with_damaged_row_is_postponed_without_blocking_others() {
     mews_store::Writer::put(&mut host.store, Table::BlockList, &damaged_row, b"?").unwrap();
     let now = host.now.wall;
     host.apply_ops(vec![drop_data_op(now, test_id(1)), drop_data_op(now, test_id(2))]);
-    assert_eq!(host.run(Job::Queue), JobOutcome::Done);
+    let (task, slot) = crate::create_task(Job::Queue, host.view.clone(), host.seed.child());
+    host.run_task(task);
+    let ended = slot.get().expect("the job has ended");
+    let retry_in = ended.left.as_ref().map(|left| left.retry_in);
+    assert_eq!((ended.outcome, retry_in), (JobOutcome::Done, Some(Duration::from_hours(1))));
     assert_eq!(host.count(Table::BlockRef), 1, "the second is dropped");
     let performed = host.trace.len();
     assert_eq!(host.run(Job::Queue), JobOutcome::Done);

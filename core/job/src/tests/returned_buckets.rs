@@ -38,6 +38,7 @@ fn a_bucket_whose_name_the_holders_use_gets_a_new_one() {
         };
         assert_eq!(name, "photos");
         assert_eq!(*new_name, format!("photos-{:.8}", id.to_string()));
+        assert!(is_in_history(&disaster, new_name));
         let path = format!("/{new_name}/unseen");
         for at in LOST {
             assert_eq!(disaster.list_held(at), [(path.clone(), None)]);
@@ -46,6 +47,11 @@ fn a_bucket_whose_name_the_holders_use_gets_a_new_one() {
         assert_eq!(disaster.cluster.count_held(0), 0);
         assert_eq!(disaster.get(&path).unwrap(), "unseen");
     }
+}
+
+fn is_in_history(disaster: &Disaster, new_name: &str) -> bool {
+    let mut records = disaster.cluster.hosts.iter().flat_map(|host| &host.history);
+    records.any(|record| record.line.contains("RecoverBucket") && record.line.contains(new_name))
 }
 
 /// The only access key of a node.
@@ -116,6 +122,7 @@ fn a_bucket_whose_local_alias_the_holders_use_gets_a_new_one() {
             return_lost_nodes(&mut disaster),
             [build_kept_alias(theirs), build_renamed_alias(ours)]
         );
+        assert!(is_in_history(&disaster, &build_renamed_alias(ours).0));
     }
 }
 

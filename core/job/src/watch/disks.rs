@@ -4,6 +4,8 @@ use mews_cluster::{effect::PeerError, node::control, task::Cx};
 use mews_domain::meta::MetaRow;
 use mews_store::{Stored, block::status::ErrorRecord, table::names::MetaKey};
 
+use crate::report::note;
+
 const ERRORS_ROW: MetaRow<ErrorRecord> = MetaRow::new(MetaKey::DiskErrors);
 
 /// The first call of a process also gives the stored errors to the node.
@@ -11,7 +13,7 @@ pub(super) async fn store_errors(cx: &Cx) -> Result<(), PeerError> {
     let row = ERRORS_ROW.read(cx).await?;
     let is_damaged = row == Some(Stored::Damaged);
     if is_damaged {
-        log::warn!("the stored counts of disk errors are damaged, and are replaced");
+        note!("the stored counts of disk errors are damaged, and are replaced");
     }
     let stored = row.and_then(Stored::sound).unwrap_or_default();
     let record = cx.ask(control::MergeDiskErrors(stored.clone())).await;

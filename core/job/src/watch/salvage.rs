@@ -13,6 +13,7 @@ use mews_store::{
 use crate::{
     facts::loss::read_salvage,
     repair::{self, Repair},
+    report::note,
     rows::commit_local,
     snapshot::{offer::list_lasting, unreadable::list_unreadable},
 };
@@ -51,7 +52,7 @@ pub(super) async fn offer_undo(cx: &Cx, row: &SalvageRow) -> Option<String> {
     };
     // A failed read must not hide the warning itself.
     offer.await.unwrap_or_else(|error: PeerError| {
-        log::warn!("cannot find the undo for the records that the salvage has lost: {error}");
+        note!("cannot find the undo for the records that the salvage has lost: {error}");
         None
     })
 }

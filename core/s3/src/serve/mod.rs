@@ -266,7 +266,11 @@ pub(crate) async fn authorize_call(cx: &Cx, call: &mut S3Call) -> Result<(), S3E
     request::check_supported(request)?;
     minio::check_archives(request, found)?;
     if let Some(bucket) = bucket {
-        bucket.event_context = event::build_context(cx, request, sender, bucket);
+        let mut context = event::build_context(cx, request, sender, bucket);
+        if let Some(context) = &mut context {
+            context.bucket = Box::pin(event::choose_bucket_name(cx, bucket)).await?;
+        }
+        bucket.event_context = context.map(Arc::new);
     }
     call.allowed = allowed;
     if allowed == AccessGrant::ByObject && !call.awaits_document() {

@@ -36,6 +36,7 @@ mod subresources;
 mod tagging;
 mod unset;
 mod versions;
+mod webhook_failures;
 mod website;
 
 use std::assert_matches;

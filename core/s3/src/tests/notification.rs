@@ -11,23 +11,23 @@ use serde_json::{Value, json};
 
 use super::put_ok;
 
-fn setup_host() -> Host {
+pub(super) fn setup_host() -> Host {
     let mut host = Host::new();
     host.view_mut().config.webhooks = vec!["photos".to_owned(), "other".to_owned()];
     host
 }
 
-fn put_rules(host: &mut Host, rules: &str) -> String {
+pub(super) fn put_rules(host: &mut Host, rules: &str) -> String {
     let document = format!("<NotificationConfiguration>{rules}</NotificationConfiguration>");
     host.send(Req::put("/bucket?notification", document)).outcome()
 }
 
-fn rule_xml(arn: &str, events: &[&str], filter: &str) -> String {
+pub(super) fn rule_xml(arn: &str, events: &[&str], filter: &str) -> String {
     let events: String = events.iter().map(|event| format!("<Event>{event}</Event>")).collect();
     format!("<QueueConfiguration><Queue>{arn}</Queue>{events}{filter}</QueueConfiguration>")
 }
 
-fn filter_xml(prefix: &str, suffix: &str) -> String {
+pub(super) fn filter_xml(prefix: &str, suffix: &str) -> String {
     format!(
         "<Filter><S3Key><FilterRule><Name>Prefix</Name><Value>{prefix}</Value></FilterRule>\
          <FilterRule><Name>suffix</Name><Value>{suffix}</Value></FilterRule></S3Key></Filter>"
@@ -35,8 +35,8 @@ fn filter_xml(prefix: &str, suffix: &str) -> String {
 }
 
 const ARN: &str = "arn:mews:webhook:::photos";
-const MINIO_ARN: &str = "arn:minio:sqs::photos:webhook";
-const CREATED: &str = "s3:ObjectCreated:*";
+pub(super) const MINIO_ARN: &str = "arn:minio:sqs::photos:webhook";
+pub(super) const CREATED: &str = "s3:ObjectCreated:*";
 const ALL_EVENTS: [&str; 3] = [CREATED, "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*"];
 
 /// Delivers all events, and returns their documents.
@@ -334,5 +334,20 @@ fn only_a_repeated_rule_is_refused_in_the_words_that_mc_ignores() {
         assert_eq!(reply.outcome(), "400 InvalidArgument", "{second}");
         let words = "An object key name filtering rule defined with overlapping prefixes";
         assert_eq!(reply.text().contains(words), is_ignored, "{second}");
+    }
+}
+
+#[test]
+fn event_has_a_local_alias_unless_another_bucket_has_that_name() {
+    let mut host = setup_host();
+    assert_eq!(put_rules(&mut host, &rule_xml(MINIO_ARN, &[CREATED], "")), "200");
+    let id = host.admin("GetBucketInfo?globalAlias=bucket", &Value::Null).ok()["id"].clone();
+    host.admin("CreateBucket", &json!({ "globalAlias": "foreign" })).ok();
+    for (alias, name) in [("mine", "mine"), ("foreign", "bucket")] {
+        let key = mews_core::testing::KEY_ID;
+        let body = json!({ "bucketId": id, "accessKeyId": key, "localAlias": alias });
+        host.admin("AddBucketAlias", &body).ok();
+        put_ok(&mut host, &format!("/{alias}/k"), "x");
+        assert_eq!(deliver_events(&mut host)[0]["Records"][0]["s3"]["bucket"]["name"], name);
     }
 }

@@ -91,7 +91,8 @@ impl UndoWriter {
             ignores_policy: true,
             event_context: None,
         };
-        bucket.event_context = event::build_context(cx, &request, Some(OPERATOR_ID), &bucket);
+        bucket.event_context =
+            event::build_context(cx, &request, Some(OPERATOR_ID), &bucket).map(Arc::new);
         Self { call: Arc::new(S3Call { bucket: Some(bucket), ..S3Call::new(request) }) }
     }
 

@@ -186,7 +186,7 @@ struct Process {
 pub struct Host {
     pub number: usize,
     pub node: NodeId,
-    options: HostOptions,
+    pub(crate) options: HostOptions,
     installation: Installation,
     /// The host that its configuration file names, if not the usual one.
     contact: Option<usize>,

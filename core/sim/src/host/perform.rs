@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use mews_core::{
-    acme::{Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport},
+    acme::{
+        Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport, Certificate, Order, Validity,
+    },
     block::{
         Payload,
         chore::BlockChore,
@@ -128,7 +130,7 @@ impl Host {
                 Completion::Snapshots(self.perform_snapshot(world, command))
             }
             Effect::Local(LocalEffect::Acme(command)) => {
-                Completion::Acme(simulate_authority(&command))
+                Completion::Acme(simulate_authority(world, &command))
             }
             Effect::Local(LocalEffect::Control(command)) => {
                 let now = self.now(world);
@@ -424,14 +426,38 @@ impl Host {
     }
 }
 
-/// A certificate authority that keeps accounts, and issues nothing.
-fn simulate_authority(command: &AcmeCommand) -> Result<AcmeReport, AcmeError> {
-    if matches!(command, AcmeCommand::Register { .. }) {
-        Ok(AcmeReport::Registered(Account { url: "account".to_owned(), key: "key".to_owned() }))
-    } else if matches!(command, AcmeCommand::Deactivate { .. }) {
-        Ok(AcmeReport::Done)
-    } else {
-        Err(AcmeError::new(AcmeErrorKind::Unavailable, "no certificates"))
+/// A certificate authority that needs no challenge, and whose certificates last for a month.
+fn simulate_authority(world: &mut World, command: &AcmeCommand) -> Result<AcmeReport, AcmeError> {
+    match (command, &mut world.refused_orders) {
+        (AcmeCommand::Register { .. }, _) => {
+            Ok(AcmeReport::Registered(Account { url: "account".to_owned(), key: "key".to_owned() }))
+        }
+        (AcmeCommand::Deactivate { .. }, _) => Ok(AcmeReport::Done),
+        (_, None) => Err(AcmeError::new(AcmeErrorKind::Unavailable, "no certificates")),
+        (AcmeCommand::Order { .. }, Some(refusals @ 1..)) => {
+            *refusals -= 1;
+            Err(AcmeError::new(AcmeErrorKind::Refused, "cannot check the domain"))
+        }
+        (AcmeCommand::Order { name, .. }, Some(0)) => {
+            let (url, authorization, finalize) = Default::default();
+            let order = Order { name: name.clone(), url, authorization, finalize, challenge: None };
+            Ok(AcmeReport::Ordered(order, None))
+        }
+        (AcmeCommand::Finish { .. }, Some(_)) => {
+            world.issued_certificates += 1;
+            let from = world.true_time();
+            Ok(AcmeReport::Issued(Certificate {
+                chain: world.issued_certificates.to_string(),
+                key: "key".to_owned(),
+                valid: Validity {
+                    from,
+                    until: from.after(std::time::Duration::from_hours(30 * 24)),
+                },
+                issuance: None,
+            }))
+        }
+        (AcmeCommand::Revoke { .. }, Some(_)) => Ok(AcmeReport::Done),
+        (AcmeCommand::RenewalInfo { .. }, Some(_)) => Ok(AcmeReport::RenewalInfo(None)),
     }
 }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use mews_core::{
+    acme::Authority,
     admin_api::call::Call,
     alert::Delivery,
     effect::{Effect, PeerEffect},
@@ -25,6 +26,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
         "alert-each-fault" => alert_each_fault,
         "alert-despite-obstacles" => alert_despite_obstacles,
         "alert-nothing" => alert_nothing,
+        "live-through-a-month" => live_through_a_month,
         "split-in-every-way" => split_in_every_way,
         "fail-in-every-way" => fail_in_every_way,
         _ => return None,
@@ -216,6 +218,50 @@ fn alert_nothing(stress: &mut Stress) -> Result<(), String> {
     }
     wait(stress, 5 * MINUTE)?;
     expect_alerts(stress, &[])
+}
+
+/// Each day has writes, and every third one a reboot. The authority refuses one renewal, and one
+/// host is off for a night. Only that night is worth an alert.
+fn live_through_a_month(stress: &mut Stress) -> Result<(), String> {
+    const HOUR: Duration = Duration::from_hours(1);
+    let authority = Authority {
+        directory: "https://acme.example/directory".to_owned(),
+        email: None,
+        external_account: None,
+        domains: vec!["s3.example.org".to_owned()],
+    };
+    stress.cluster.world.refused_orders = Some(0);
+    for host in 0..3 {
+        stress.stop_host(host, Crash::Kill);
+        stress.cluster.hosts[host].options.config.acme = Some(authority.clone());
+        stress.boot(host)?;
+        wait(stress, MINUTE)?;
+    }
+    add_target(stress, "json")?;
+    stress.cluster.world.refused_orders = Some(1);
+    stress.waits_for_days = true;
+    let night = stress.rng.index(30);
+    for day in 0..30 {
+        let end = stress.cluster.world.now.after(24 * HOUR);
+        let host = stress.rng.index(3);
+        let other = (host + 1) % 3;
+        write_for(stress, other, MINUTE, 10 * SECOND)?;
+        if day == night || day % 3 == 0 {
+            stress.stop_host(host, Crash::Kill);
+            write_for(stress, other, MINUTE, 10 * SECOND)?;
+            wait(stress, if day == night { 10 * HOUR } else { Duration::ZERO })?;
+            stress.boot(host)?;
+            write_for(stress, other, MINUTE, 10 * SECOND)?;
+        }
+        stress.run_until(end)?;
+        let events = ["problem", "resolved"].into_iter().filter(|_| day == night);
+        let expected = Vec::from_iter(events.map(|it| format!("{it}: node-down on host-{host}")));
+        expect_alerts(stress, &Vec::from_iter(expected.iter().map(String::as_str)))
+            .map_err(|error| format!("day {day}: {error}"))?;
+    }
+    let world = &stress.cluster.world;
+    let orders = (world.issued_certificates, world.refused_orders);
+    (orders == (2, Some(0))).ok_or_else(|| format!("issued, and refusals left: {orders:?}"))
 }
 
 fn split_in_every_way(stress: &mut Stress) -> Result<(), String> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mews_core::{
     block::disk::Disk,
+    problem::code,
     store::Table,
     table::{decode, object::ObjectRow},
     time::Timestamp,
@@ -143,6 +144,27 @@ impl Stress {
         self.clients.timeline.mark_converged();
         self.bucket_clients.mark_converged();
         reference_check::check_references(&self.cluster)
+    }
+
+    /// A failure that a job has left behind must end with its retry. That of a lifecycle rule is on
+    /// the next day.
+    pub(crate) fn wait_for_sound_jobs(&mut self) -> Result<(), String> {
+        let find_failing_job = |stress: &Self| {
+            for host in &stress.cluster.hosts {
+                let Some(status) = host.status(&stress.cluster.world) else { continue };
+                let problems = status.list_problems();
+                let mut own = problems.iter().filter(|it| it.node == Some(host.node));
+                if let Some(problem) = own.find(|it| it.is(code::JOB_FAILING)) {
+                    return Err(format!("host {}: {}", host.number, problem.seen));
+                }
+            }
+            Ok(())
+        };
+        let waited_for_days = std::mem::replace(&mut self.waits_for_days, true);
+        let what = "after the faults, a job did not stop failing";
+        let ended = self.wait_until(what, DAY + 2 * HOUR, HOUR / 6, find_failing_job);
+        self.waits_for_days = waited_for_days;
+        ended
     }
 
     /// All hosts are off for a month. After that and the operator's repairs, everything on them

@@ -26,6 +26,7 @@ test_scenarios! {
     address_changes_in_a_lan,
     address_changes_without_a_name,
     alerts_despite_obstacles,
+    alerts_of_a_month,
     alerts_of_each_fault,
     alerts_stay_silent,
     all_features,

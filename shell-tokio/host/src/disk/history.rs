@@ -13,10 +13,11 @@ use std::{
         mpsc::{self, SyncSender},
     },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use mews_core::{
+    block::status::DiskStatus,
     daemon::plan,
     history::{
         Backlog, EntryKind, Record, Section,
@@ -33,6 +34,9 @@ const WRITE_DELAY: Duration = Duration::from_secs(1);
 
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// A failure that lasts counts again after this time, so that it returns after `mews disk clear`.
+const RECOUNT_INTERVAL: Duration = Duration::from_hours(1);
+
 const CURRENT: &str = "log";
 const PREVIOUS: &str = "old";
 
@@ -43,17 +47,25 @@ pub struct HistoryFiles {
     backlogs: Mutex<BTreeMap<Section, Backlog>>,
     /// Lines whose write has failed. Locked while the files change.
     unwritten: Mutex<BTreeMap<Section, String>>,
+    /// Never locked during IO.
+    failures: Mutex<Option<WriteFailures>>,
     wake: SyncSender<()>,
     /// Searches take turns, because each occupies a thread.
     pub search_permit: Arc<Semaphore>,
 }
 
+struct WriteFailures {
+    count: u64,
+    counted_at: Instant,
+    text: String,
+}
+
 impl HistoryFiles {
     fn new(meta: &Path, reserve: Arc<SpaceReserve>, wake: SyncSender<()>) -> Self {
-        let (backlogs, unwritten) = Default::default();
+        let (backlogs, unwritten, failures) = Default::default();
         let dir = meta.join(plan::HISTORY_DIR);
         let search_permit = Arc::new(Semaphore::new(1));
-        Self { dir, reserve, backlogs, unwritten, wake, search_permit }
+        Self { dir, reserve, backlogs, unwritten, failures, wake, search_permit }
     }
 
     /// Starts the thread, which ends with the process.
@@ -102,12 +114,37 @@ impl HistoryFiles {
             for text in earlier.chain(std::iter::once_with(take_backlog).flatten()) {
                 if let Err(error) = self.write_lines(section, &text) {
                     unwritten.insert(section, text);
-                    result = Err(format!("cannot write to {}: {error}", self.dir.display()));
+                    let text = format!("cannot write to {}: {error}", self.dir.display());
+                    // A full disk is a problem of its own, and no damage.
+                    if !matches!(
+                        error.kind(),
+                        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+                    ) {
+                        self.count_failure(&text);
+                    }
+                    result = Err(text);
                     break;
                 }
             }
         }
         result
+    }
+
+    fn count_failure(&self, text: &str) {
+        let mut failures = self.failures.lock();
+        if failures.as_ref().is_none_or(|known| known.counted_at.elapsed() >= RECOUNT_INTERVAL) {
+            let count = failures.as_ref().map_or(0, |known| known.count) + 1;
+            *failures =
+                Some(WriteFailures { count, counted_at: Instant::now(), text: text.into() });
+        }
+    }
+
+    /// Adds the failed writes to the errors of the metadata disk.
+    pub fn add_failures_to(&self, disk: &mut DiskStatus) {
+        if let Some(WriteFailures { count, text, .. }) = &*self.failures.lock() {
+            disk.errors.write += count;
+            disk.seen.get_or_insert_with(|| text.clone());
+        }
     }
 
     fn locate_file(&self, Section { kind, actor }: Section, extension: &str) -> PathBuf {
@@ -180,6 +217,7 @@ impl HistoryFiles {
 #[cfg(test)]
 mod tests {
     use mews_core::{
+        block::checks::{CommitState, describe_metadata_dir},
         history::{Action, ActorKind, RequestFacts},
         time::Timestamp,
     };
@@ -238,6 +276,22 @@ mod tests {
         files.write_backlogs().unwrap();
         for files in [files, open_files(meta.path(), 0)] {
             assert_eq!(search_key(&files).entries.len(), 3);
+        }
+    }
+
+    #[test]
+    fn failed_write_is_a_disk_error_unless_the_disk_is_full() {
+        for (reserved_bytes, errors) in [(0, 1), (u64::MAX / 2, 0)] {
+            let meta = tempfile::tempdir().unwrap();
+            let files = open_files(meta.path(), reserved_bytes);
+            fs::write(&files.dir, "no folder").unwrap();
+            files.append_record(&encode_change(ActorKind::Admin, "k"));
+            assert!(files.write_backlogs().is_err() && files.write_backlogs().is_err());
+            let unmeasured = Err("not measured".to_owned());
+            let mut disk =
+                describe_metadata_dir("", &unmeasured, Timestamp(1), CommitState::Flowing, None);
+            files.add_failures_to(&mut disk);
+            assert_eq!(disk.errors.write, errors);
         }
     }
 

@@ -30,7 +30,10 @@ use rustix::fs::StatVfsMountFlags;
 
 use crate::{
     db::{commit_timer::CommitTimer, file::measure_allocated},
-    disk::{ballast::Ballast, read_space, subtract_inode_reserve, to_change_stamp},
+    disk::{
+        ballast::Ballast, history::HistoryFiles, read_space, subtract_inode_reserve,
+        to_change_stamp,
+    },
     host::Host,
     mutex::Mutex,
     runtime::Runtime,
@@ -167,7 +170,8 @@ impl DiskMonitor {
             }
             let now = Instant::now();
             let longest = self.commits.take_longest(now);
-            let report = self.report_disks(stalls.judge(now, longest, self.ballast.is_waiting()));
+            let commits = stalls.judge(now, longest, self.ballast.is_waiting());
+            let report = self.report_disks(commits, &host.history);
             let refusing = self.data_dirs.iter().filter(|dir| self.files.is_refusing(dir));
             let meta = self.ballast.refusals.is_refusing().then_some(&self.meta);
             host.snapshots.set_refusing_dirs(refusing.chain(meta).map(Into::into).collect());
@@ -194,13 +198,14 @@ impl DiskMonitor {
     }
 
     /// Waits for no disk.
-    fn report_disks(&self, commits: CommitState) -> DiskReport {
+    fn report_disks(&self, commits: CommitState, history: &HistoryFiles) -> DiskReport {
         let mut disks = self.files.list_disks();
         if let Some((measured, at)) = self.measured.lock().clone() {
             let confirmations = self.ballast.refusals.count_confirmations();
             let mut status =
                 describe_metadata_dir(&self.meta, &measured, at, commits, confirmations);
             self.db.add_damage_to(&mut status);
+            history.add_failures_to(&mut status);
             disks.push((status, measured.ok()));
         }
         if let Some(compaction) = *self.compaction.lock() {

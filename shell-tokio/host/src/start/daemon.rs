@@ -62,7 +62,8 @@ pub async fn run<R: Runtime>(
     let tls = tls.transpose()?;
     let node = host.runtime.spawn_cancellable(Arc::clone(&host).run_node());
     let widens = setup.opens_rpc_on_invitation.then_some(setup.rpc);
-    host.runtime.spawn(serve_rpc_port(Arc::clone(&host), rpc.0, widens));
+    let (report_closed_port, closed_port) = oneshot::channel();
+    host.runtime.spawn(serve_rpc_port(Arc::clone(&host), rpc.0, widens, report_closed_port));
     let joined = match join {
         Some(join) => join.finish(&host).await.map(|text| process::print_text(&text)),
         None => Ok(()),
@@ -122,7 +123,14 @@ pub async fn run<R: Runtime>(
         late_disk.notified().await;
         has_new_disk = true;
     };
-    race(&mut signalled, race(database_ended, disk_found)).await;
+    let mut port_error = None;
+    let port_closed = async {
+        match closed_port.await {
+            Ok(error) => port_error = Some(error),
+            Err(_) => std::future::pending().await,
+        }
+    };
+    race(&mut signalled, race(database_ended, race(disk_found, port_closed))).await;
     if let Some(error) = &failed {
         let end = host.with_node_now(|node, now| {
             now.mono.after(node.announce_database_failure(now, error.to_string()))
@@ -165,17 +173,18 @@ pub async fn run<R: Runtime>(
     }
     log::info!("{}", messages::stopped_message(cut_off));
     match failed.or(ended.err()) {
-        None => Ok(()),
+        None => port_error.map_or(Ok(()), Err),
         Some(error) => Err(StartupError::DatabaseFailed { reason: error.to_string() }),
     }
 }
 
 /// Accepts other nodes. The default port of quickstart, `loopback`, opens to other machines once
-/// these are invited.
+/// these are invited. If that fails, `report_closed_port` ends the daemon, as at a start.
 async fn serve_rpc_port<R: Runtime>(
     host: Arc<Host<R>>,
     mut listener: R::Listener,
     loopback: Option<Listen>,
+    report_closed_port: oneshot::Sender<StartupError>,
 ) {
     if let Some(loopback) = loopback {
         let invited = async {
@@ -185,13 +194,15 @@ async fn serve_rpc_port<R: Runtime>(
         };
         race(invited, links::accept_peers(Arc::clone(&host), listener)).await;
         let address = SocketAddr::from((Ipv6Addr::UNSPECIFIED, loopback.address.port()));
-        (listener, *host.rpc_address.lock()) = match bind_listener::<R>(Listen {
-            address,
-            ..loopback
-        }) {
-            Ok(bound) => bound,
-            Err(error) => return log::error!("other nodes cannot connect to this one: {error}"),
-        };
+        (listener, *host.rpc_address.lock()) =
+            match bind_listener::<R>(Listen { address, ..loopback }) {
+                Ok(bound) => bound,
+                Err(error) => {
+                    // Nobody listens if the daemon is stopping anyway.
+                    let _ = report_closed_port.send(error);
+                    return;
+                }
+            };
         log::info!("port {} is open to other machines, for invited nodes", address.port());
     }
     links::accept_peers(host, listener).await;

@@ -199,9 +199,10 @@ impl StoreDir {
         variables::restore_saved(&rows, &mut config.tuning).map_err(database)?;
         drop(rows);
         let replication = config.replication_factor;
-        warn_of_fuse(&self.meta);
         let usable = self.restrict_setup(setup);
-        usable.data_dirs.iter().for_each(|dir| warn_of_fuse(Path::new(&dir.path)));
+        let data_dirs = usable.data_dirs.iter().map(|dir| dir.path.clone());
+        let mut fuse_dirs = Vec::from_iter(data_dirs.chain([setup.metadata_dir.clone()]));
+        fuse_dirs.retain(|dir| warn_of_fuse(Path::new(dir)));
         let reserve = SpaceReserve::new(Arc::new(working_dir_disk()), &setup.metadata_dir, None);
         let reserve = Arc::new(reserve.with_refusals(Arc::clone(&self.ballast.refusals)));
         let node = node::Setup {
@@ -223,6 +224,7 @@ impl StoreDir {
         let path = state.path(StateFile::Layout).display().to_string();
         let mut node = Node::new(node, Arc::new(service), clock.now())
             .map_err(|reason| StartupError::InvalidLayout { path, reason })?;
+        node.record_fuse_dirs(clock.now(), &fuse_dirs);
         node.set_listen_address(messages::to_connectable(bound.rpc).to_string());
         if bound.rpc.ip().is_loopback() && !setup.opens_rpc_on_invitation {
             node.record_loopback_option(setup.rpc.option);

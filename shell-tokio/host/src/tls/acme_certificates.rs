@@ -16,6 +16,7 @@ use mews_core::{
         setting::ClusterSetting,
     },
     effect::PeerError,
+    problem::{Problem, Subject, code},
     store::{Read, Table, redb::Db},
     time::Timestamp,
 };
@@ -38,6 +39,9 @@ pub const ACME_ALPN: &[u8] = b"acme-tls/1";
 /// The maximum number of parsed certificates, of some 10 KB each.
 const PARSED_MAX: usize = 1000;
 
+/// Replaces the node's problems with stored certificates.
+pub type ProblemReporter = Box<dyn Fn(Vec<Problem>) + Send + Sync>;
+
 /// The certificates in the database. Each handshake reads its row, so a new one is in use at once.
 pub struct AcmeCertificates {
     db: Arc<Db>,
@@ -45,13 +49,16 @@ pub struct AcmeCertificates {
     default_domain: Option<String>,
     /// Saves the time for parsing: the certificate of each domain, and its text.
     parsed: Mutex<BTreeMap<String, (String, Arc<CertifiedKey>)>>,
+    /// The problems of the stored certificates that cannot be parsed, by their domains.
+    unusable: Mutex<BTreeMap<String, Problem>>,
+    report: ProblemReporter,
 }
 
 impl AcmeCertificates {
-    pub fn new(db: Arc<Db>, setup: &Setup) -> Self {
+    pub fn new(db: Arc<Db>, setup: &Setup, report: ProblemReporter) -> Self {
         let authority = setup.config.acme.as_ref();
         let default_domain = authority.and_then(|authority| authority.domains.first().cloned());
-        Self { db, default_domain, parsed: Mutex::default() }
+        Self { db, default_domain, parsed: Mutex::default(), unusable: Mutex::default(), report }
     }
 
     fn read_row<T: Serialize + DeserializeOwned>(
@@ -73,22 +80,40 @@ impl AcmeCertificates {
             log::error!("cannot read the TLS certificate {name}: {error}");
             None
         })?;
-        let mut parsed = self.parsed.lock();
-        if let Some((_, key)) = parsed.get(name).filter(|(chain, _)| *chain == found.chain) {
+        if let Some((_, key)) =
+            self.parsed.lock().get(name).filter(|(chain, _)| *chain == found.chain)
+        {
             return Some(Arc::clone(key));
         }
-        let key = match parse_certified_key(&found.chain, &found.key) {
-            Ok((key, _)) => key,
-            Err(error) => {
-                log::error!("cannot use the TLS certificate {name}: {error}");
-                return None;
-            }
-        };
+        let loaded = parse_certified_key(&found.chain, &found.key);
+        self.record_parsing(name, loaded.as_ref().err().map(ToString::to_string));
+        let (key, _) = loaded.ok()?;
+        let mut parsed = self.parsed.lock();
         if parsed.len() >= PARSED_MAX {
             parsed.clear();
         }
         parsed.insert(name.to_owned(), (found.chain, Arc::clone(&key)));
         Some(key)
+    }
+
+    /// Only the host can parse a key, so the job would take such a certificate for a sound one.
+    fn record_parsing(&self, name: &str, error: Option<String>) {
+        let mut unusable = self.unusable.lock();
+        let has_changed = match error {
+            None => unusable.remove(name).is_some(),
+            Some(error) => {
+                let seen = format!(
+                    "The TLS certificate {name} is unusable: {error}. `mews tls renew {name}` \
+                     replaces it."
+                );
+                let problem =
+                    code::CERTIFICATE_EXPIRY.report(Subject::Bucket(name.to_owned()), seen);
+                unusable.insert(name.to_owned(), problem).is_none()
+            }
+        };
+        if has_changed {
+            (self.report)(unusable.values().cloned().collect());
+        }
     }
 
     /// For a TLS-ALPN-01 challenge: a certificate that contains the hash of the key authorization.

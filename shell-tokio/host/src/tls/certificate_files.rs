@@ -123,7 +123,9 @@ impl FileCertificate {
             let info = CertificateInfo {
                 name: self.certificate.display().to_string(),
                 valid: Some(self.current.read().unwrap_or_else(PoisonError::into_inner).valid),
-                error: last_warning.as_ref().map(|(error, _): &(String, Instant)| error.clone()),
+                error: last_warning.as_ref().map(|(error, _): &(String, Instant)| {
+                    format!("{error}. The node keeps the previous files in memory until it stops.")
+                }),
             };
             let now = host.clock.now();
             host.with_node(|node| node.control(now, ReportCertificate(Some(info))));

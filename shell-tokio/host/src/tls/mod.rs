@@ -16,7 +16,11 @@ use std::{
 
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
-use mews_core::daemon::{setup::Setup, startup::StartupError};
+use mews_core::{
+    daemon::{setup::Setup, startup::StartupError},
+    node::control::ReportProblems,
+    problem::code,
+};
 use tokio_rustls::{
     LazyConfigAcceptor,
     rustls::{
@@ -73,14 +77,19 @@ pub enum TlsAcceptError<R: Runtime> {
 impl TlsAcceptor {
     /// With the certificate in `files`, or else with those of the cluster.
     pub fn new<R: Runtime>(
-        host: &Host<R>,
+        host: &Arc<Host<R>>,
         setup: &Setup,
         files: Option<Arc<FileCertificate>>,
     ) -> Result<Arc<Self>, StartupError> {
         let (resolver, acme): (Arc<dyn ResolvesServerCert>, _) = match files {
             Some(files) => (files, None),
             None => {
-                let acme = Arc::new(AcmeCertificates::new(Arc::clone(&host.db), setup));
+                let reporter = Arc::clone(host);
+                let report = Box::new(move |problems| {
+                    let command = ReportProblems(code::CERTIFICATE_EXPIRY, problems);
+                    reporter.with_node_now(|node, now| node.control(now, command));
+                });
+                let acme = Arc::new(AcmeCertificates::new(Arc::clone(&host.db), setup, report));
                 (Arc::<AcmeCertificates>::clone(&acme), Some(acme))
             }
         };

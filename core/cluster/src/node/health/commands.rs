@@ -81,6 +81,19 @@ impl Command for ListWantedCertificates {
     }
 }
 
+/// Asks for the first certificate of this name, as a client would. The answer is false if too many
+/// are wanted.
+#[derive(Debug)]
+pub struct WantCertificate(pub String);
+
+impl Command for WantCertificate {
+    type Answer = bool;
+
+    fn execute(self, node: &mut Node, now: Now) -> bool {
+        node.request_certificate(now, &self.0)
+    }
+}
+
 /// Reports that no client needs to wait for the certificate of this name any more.
 #[derive(Debug)]
 pub struct SettleCertificate(pub String);

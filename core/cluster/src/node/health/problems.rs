@@ -43,13 +43,27 @@ impl Problems {
         self.replace(now, code.name, problems, cluster);
     }
 
-    /// Reports the risky settings that other nodes cannot see.
-    pub(in crate::node) fn report_settings(&mut self, now: Now, cluster: &mut ClusterState) {
+    /// Reports the risky settings that other nodes cannot see. `fuse_dirs` are the node's
+    /// directories on FUSE file systems.
+    pub(in crate::node) fn report_settings(
+        &mut self,
+        now: Now,
+        fuse_dirs: &[String],
+        cluster: &mut ClusterState,
+    ) {
         let seen = "With metadata_fsync = false, a power failure loses its newest metadata, which it \
                     then fetches from replicas.";
-        let is_unsynced = !cluster.view.config.metadata_fsync;
-        let unsynced = is_unsynced.then(|| code::NO_FSYNC.report(Subject::Node, seen));
-        self.set(now, code::NO_FSYNC, unsynced, cluster);
+        let step = "Remove the setting, unless you accept that risk.";
+        let unsynced = (!cluster.view.config.metadata_fsync)
+            .then(|| code::NO_FSYNC.report(Subject::Node, seen).with_step(step.to_owned()));
+        let on_fuse = fuse_dirs.iter().map(|dir| {
+            let seen = format!(
+                "{dir} is on a FUSE file system, which may lose acknowledged writes in a power cut."
+            );
+            let step = "If it is a pool, use its disks directly, unless you accept that risk.";
+            code::NO_FSYNC.report(Subject::Disk(dir.clone()), seen).with_step(step.to_owned())
+        });
+        self.set(now, code::NO_FSYNC, unsynced.into_iter().chain(on_fuse), cluster);
     }
 
     pub(super) fn replace(
@@ -132,6 +146,13 @@ mod tests {
         let corrected = Now { wall: Timestamp(9_600_000), ..at(600) };
         assert_eq!(report(corrected, Some("b")), Some(9005));
         assert_eq!([report(at(700), None), report(at(701), Some("a"))], [None, Some(701)]);
+    }
+
+    #[test]
+    fn directory_on_fuse_is_a_problem() {
+        let mut node = crate::testing::create_single_node(at(0));
+        node.record_fuse_dirs(at(5), &["/pool".to_owned()]);
+        assert_eq!(read_since(&node, at(9), code::NO_FSYNC), Some(5));
     }
 
     #[test]

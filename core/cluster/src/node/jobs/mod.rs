@@ -3,6 +3,7 @@
 
 mod block_check;
 pub mod commands;
+mod failing;
 mod lag;
 mod old_drops;
 mod schedule;
@@ -27,9 +28,11 @@ use super::{
 use crate::{
     effect::EffectId,
     job::{self, BlockCheck, FetchProgress, Job, JobOutcome, JobResult, OffloadProgress},
+    problem::code,
     rpc::{ACK_LIFETIME, Origin},
     view::Config,
 };
+use failing::FailingJobs;
 pub(super) use lag::CatchUpState;
 use old_drops::DropState;
 pub(super) use schedule::Schedule;
@@ -46,8 +49,8 @@ const SYNC_INTERVAL_MIN: Duration = Duration::from_secs(30);
 /// How often a sync checks whether the cancelled jobs have ended.
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The error in the status for a run that has finished with work remaining.
-const INCOMPLETE_MESSAGE: &str = "incomplete; see the log of the node";
+/// The reason for a failed run that ends a pass, whose failure was in an earlier run.
+const EARLIER_FAILURE: &str = "an earlier part of its work has failed";
 
 /// A job in progress.
 struct RunningJob {
@@ -62,12 +65,14 @@ struct RunningJob {
     synced: u64,
     /// [`View::dir_changes`](crate::view::View::dir_changes) at the start.
     dir_changes: u64,
+    began: Instant,
     stopped: bool,
 }
 
 pub(super) struct Jobs {
     pub(super) schedule: Schedule,
     running: BTreeMap<EffectId, RunningJob>,
+    failing: FailingJobs,
     /// The layout for which a sync was last started early.
     early_sync_version: u64,
     /// The end of the last sync.
@@ -91,6 +96,7 @@ impl Jobs {
         Self {
             schedule: Schedule::new(now, config),
             running: BTreeMap::new(),
+            failing: FailingJobs::default(),
             early_sync_version: 0,
             synced_at: now,
             has_synced: false,
@@ -158,6 +164,7 @@ impl Jobs {
                 lacked_rows: cluster.membership.lacks_rows(),
                 synced: cluster.layouts.synced_version(),
                 dir_changes: cluster.view.dir_changes,
+                began: now.mono,
                 stopped: false,
             };
             self.running.insert(id, running);
@@ -311,6 +318,7 @@ impl Jobs {
             synced,
             dir_changes,
             lacked_rows,
+            began,
             stopped,
         } = ended;
         cluster.layouts.end_task(origin);
@@ -324,10 +332,10 @@ impl Jobs {
             }
             return self.schedule.record_cancel(now.mono, job);
         }
-        let JobResult { outcome, error, missing, offloaded } = ended.unwrap_or_else(|| {
+        let has_panicked = ended.is_none();
+        let JobResult { outcome, error, left, missing, offloaded } = ended.unwrap_or_else(|| {
             log::error!("{} panicked", job.name());
-            let error = Some("the job panicked".to_owned());
-            JobResult { outcome: JobOutcome::Failed, error, missing: None, offloaded: None }
+            JobResult::new(JobOutcome::Failed, Some("the job panicked".to_owned()))
         });
         if let Some(missing) = missing {
             self.record_missing(now, missing, synced, dir_changes, cluster, problems);
@@ -347,14 +355,20 @@ impl Jobs {
         if job == Job::Access {
             cluster.membership.full_copy_sync.record_end(now.mono, outcome, wait);
         }
-        if matches!(outcome, JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. }) {
-            let reason = error.unwrap_or_else(|| INCOMPLETE_MESSAGE.to_owned());
-            self.schedule.record_error(now.mono, job, reason);
+        if outcome.is_failure() {
+            let reason = error.or_else(|| left.as_ref().map(|left| left.text.clone()));
+            let reason = reason.unwrap_or_else(|| EARLIER_FAILURE.to_owned());
             // A peer that has just connected is busy for a moment. The next run is then due at
             // once, and shows whether the failure lasts.
             let level = if wait.as_secs() == 0 { log::Level::Info } else { log::Level::Warn };
             let wait = format_seconds(wait.as_secs());
-            log::log!(level, "{} failed; retrying in {wait}", job.name());
+            log::log!(level, "{} failed; retrying in {wait}: {reason}", job.name());
+            self.schedule.record_error(now.mono, job, reason);
+        }
+        let run = failing::EndedRun { began, ended: now.mono, outcome, left };
+        // A panic is a problem of its own.
+        if !has_panicked && self.failing.record_run(self.schedule.find_status(job), run) {
+            problems.set(now, code::JOB_FAILING, self.failing.list_problems(), cluster);
         }
     }
 }

@@ -143,6 +143,11 @@ impl Schedule {
         self.jobs.iter().map(|state| state.status.clone())
     }
 
+    pub(in crate::node) fn find_status(&self, job: Job) -> &JobStatus {
+        let state = self.jobs.iter().find(|state| state.status.job == job);
+        &state.expect("every job has a plan").status
+    }
+
     /// The next job among those that are allowed and whose slot is free.
     pub(in crate::node) fn find_next_job(&self) -> Option<(Instant, Job)> {
         let running = || self.jobs.iter().filter(|state| state.status.due.is_none());

@@ -324,15 +324,16 @@ pub struct CertificateInfo {
     /// `None` if there is no certificate.
     #[serde(rename = "v", default, skip_serializing_if = "Option::is_none")]
     pub valid: Option<Validity>,
-    /// Why the last attempt to get a new one has failed.
+    /// Why its files cannot be loaded, or why ACME cannot replace one that is missing or expires
+    /// soon.
     #[serde(rename = "e", default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
 impl CertificateInfo {
-    /// Whether clients refuse the certificate, or soon will.
+    /// Whether clients refuse the certificate or soon will, or the node's next start would fail.
     pub fn needs_attention(&self, now: Timestamp) -> bool {
-        self.valid.map_or(self.error.is_some(), |valid| valid.expires_soon(now))
+        self.error.is_some() || self.valid.is_some_and(|valid| valid.expires_soon(now))
     }
 
     /// The state of the certificate, and the reason if it was not renewed.

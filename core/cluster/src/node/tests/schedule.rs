@@ -263,6 +263,26 @@ fn only_jobs_that_share_a_slot_wait_for_each_other() {
 }
 
 #[test]
+fn job_that_keeps_failing_is_gossiped_with_its_error_until_it_succeeds() {
+    let mut node = create_single_node();
+    node.jobs.has_synced = true;
+    let mut run = |minute, fails| {
+        let now = clocks_at(Instant(0).after(Duration::from_mins(minute)));
+        node.handle_timeout(now);
+        while let Some((id, task)) = poll_job(&mut node) {
+            let fails = fails && task.name() == "queue";
+            drive_job(task, now, fails);
+            node.handle_event(now, id, NodeEvent::Done);
+        }
+        let gossiped = node.cluster.membership.info.problems.iter();
+        String::from_iter(gossiped.filter(|it| it.code == "job-failing").map(|it| &*it.seen))
+    };
+    assert_eq!([run(1, true), run(2, true)], ["", ""]);
+    assert!(run(3, true).starts_with("The job queue is failing: "));
+    assert_eq!(run(4, false), "");
+}
+
+#[test]
 fn status_keeps_the_last_job_error_after_a_success() {
     let mut node = create_single_node();
     node.jobs.has_synced = true;

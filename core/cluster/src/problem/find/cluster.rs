@@ -9,7 +9,7 @@ use crate::{
         copies::Availability,
         status::{ContactStatus, Status},
     },
-    problem::{Code, Problem, Subject, code, format_ids},
+    problem::{Problem, Subject, code, format_ids},
     view::Consistency,
 };
 
@@ -26,7 +26,7 @@ pub(super) fn find_problems(status: &Status, availability: Availability) -> Vec<
         find_layout_conflict(status),
         find_weak_consistency(status),
     ];
-    found.into_iter().flatten().chain(find_job_problems(status)).collect()
+    found.into_iter().flatten().chain(find_stalled_jobs(status)).collect()
 }
 
 fn list_down(status: &Status, nodes: BTreeSet<NodeId>) -> Vec<NodeId> {
@@ -164,18 +164,11 @@ fn find_weak_consistency(status: &Status) -> Option<Problem> {
     Some(code::WEAK_CONSISTENCY.report(Subject::Node, seen).on(status.node))
 }
 
-fn find_job_problems(status: &Status) -> impl Iterator<Item = Problem> {
-    let problems = status.jobs.iter().flat_map(|job| {
+fn find_stalled_jobs(status: &Status) -> impl Iterator<Item = Problem> {
+    let problems = status.jobs.iter().filter_map(|job| {
         let name = job.job.name();
-        let failures = job.failures;
-        let report = |code: Code, seen| code.report(Subject::Job(name.to_owned()), seen);
-        let failing = (failures > 0).then(|| {
-            report(code::JOB_FAILING, format!("The job {name} failed {failures} times in a row."))
-        });
-        let stalled = job.stall.map(|reason| {
-            report(code::JOB_STALLED, format!("The job {name} is making no progress: {reason}."))
-        });
-        failing.into_iter().chain(stalled)
+        let seen = format!("The job {name} is making no progress: {}.", job.stall?);
+        Some(code::JOB_STALLED.report(Subject::Job(name.to_owned()), seen))
     });
     problems.map(|problem| problem.on(status.node))
 }

@@ -52,7 +52,8 @@ impl CheckedNode<'_> {
             self.find_clock_skew(),
             self.find_bad_certificate(),
         ];
-        let reported = self.node.problems.iter().cloned().map(|problem| match problem.is_local {
+        let reported = self.node.problems.iter().filter(|problem| !problem.is_external());
+        let reported = reported.cloned().map(|problem| match problem.is_local {
             true => problem,
             false => Problem { seen: format!("{}: {}", self.name, problem.seen), ..problem },
         });

@@ -23,7 +23,7 @@ use super::{
     DAY,
     hold::{StoredHold, edit_daily, edit_hold, list_daily_holds, remove_daily},
 };
-use crate::{Job, gc::pause::Boundary};
+use crate::{Job, gc::pause::Boundary, report::note};
 
 /// The facts that decide whether the hold of a daily snapshot has ended.
 #[derive(Clone, Copy, Debug)]
@@ -120,7 +120,7 @@ pub(super) async fn end_hold_for_room(
     if !may_end && count_extended(cx, holds).await? == 0 {
         return Ok(false);
     }
-    log::warn!("giving up the daily snapshot of {}: a disk is nearly full", to_iso8601(oldest.at));
+    note!("giving up the daily snapshot of {}: a disk is nearly full", to_iso8601(oldest.at));
     let until = oldest.daily().shortened_until.max(Some(next.at));
     edit_daily(cx, next.at, |daily| {
         daily.shortened_until = daily.shortened_until.max(until);

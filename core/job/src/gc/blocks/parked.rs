@@ -20,7 +20,6 @@ use mews_cluster::{
     effect::PeerError,
     node::{control, pace::WorkKind},
     task::Cx,
-    view::OwnTime,
 };
 use mews_domain::pager::{PAGE_ROWS, Pager};
 use mews_store::{
@@ -40,6 +39,7 @@ use crate::{
     JobOutcome,
     gc::pause::{Boundary, read_boundary},
     pacing::{TimeSlice, rest_after_page},
+    report::{NEXT_RUN, fail, note},
     rows::{commit_local, remove_op},
 };
 
@@ -211,7 +211,7 @@ async fn free_tier(cx: &Cx, tier: Tier, demand: &mut Demand) -> Result<JobOutcom
             break;
         }
         has_found_entries = true;
-        let page = decode_page(rows, cx.own_time());
+        let page = decode_page(cx, rows);
         if page.has_invalid_entry {
             outcome = JobOutcome::Failed;
         }
@@ -277,7 +277,8 @@ struct ParkedPage {
     has_invalid_entry: bool,
 }
 
-fn decode_page(rows: Rows, now: OwnTime) -> ParkedPage {
+fn decode_page(cx: &Cx, rows: Rows) -> ParkedPage {
+    let now = cx.own_time();
     let mut page = ParkedPage::default();
     for (row_key, value) in rows {
         match table::decode::<QueueItem>(Table::Queue, &value) {
@@ -288,11 +289,11 @@ fn decode_page(rows: Rows, now: OwnTime) -> ParkedPage {
                 page.repairs.push(Op::Enqueue { due: now.date(), job });
             }
             Err(error) if value.is_damaged() => {
-                log::error!("dropping damaged queue entry {}: {error}", hex::encode(&row_key));
+                note!("dropping damaged queue entry {}: {error}", hex::encode(&row_key));
                 page.repairs.push(remove_op(Table::Queue, row_key));
             }
             Err(error) => {
-                log::error!("invalid queue entry {}: {error}", hex::encode(&row_key));
+                fail!(cx, NEXT_RUN, "invalid queue entry {}: {error}", hex::encode(&row_key));
                 page.has_invalid_entry = true;
             }
         }
@@ -443,7 +444,7 @@ async fn carry_out(cx: &Cx, gate: &BlockGate, plan: Plan) -> Result<(), PeerErro
     let retry_at = cx.own_time().after(DAMAGED_RETRY_DELAY);
     let mut retries = Vec::new();
     for (entry, error) in reaped.failed {
-        log::error!("cannot delete block {}: {error}; retrying in an hour", entry.1);
+        fail!(cx, DAMAGED_RETRY_DELAY, "cannot delete block {}: {error}", entry.1);
         retries.extend(reschedule_ops(entry, retry_at));
     }
     commit_local(cx, retries).await
@@ -470,7 +471,7 @@ async fn shorten_holds(
         }
         let Some(last_deleted_at) = last_deleted_at else { continue };
         if hold.daily().shortened_until.is_none() {
-            log::warn!(
+            note!(
                 "a disk is nearly full, so the daily snapshot of {} gives up the data of its \
                  oldest deletions",
                 date::to_iso8601(hold.at)

@@ -19,6 +19,7 @@ use crate::{
     gc::veto::{Deletion, Permit},
     pacing::rest_after_page,
     pass::RowPass,
+    report::note,
     rows::{commit_local, is_database_failure, remove_op},
 };
 
@@ -128,7 +129,7 @@ async fn unlink_files(cx: &Cx, blocks: Vec<Hash>) -> Result<(), PeerError> {
     }
     let failed = match cx.run_chore(BlockChore::Unlink(blocks.clone())).await {
         Err(PeerError::Disk(reason)) => {
-            log::warn!("cannot delete {} unreferenced blocks yet: {reason}", blocks.len());
+            note!("cannot delete {} unreferenced blocks yet: {reason}", blocks.len());
             return Ok(());
         }
         report => report?.into_files(),
