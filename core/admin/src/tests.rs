@@ -199,7 +199,7 @@ fn single_node_status_has_the_expected_json() {
         "nodes": [only_node],
         "jobs": [],
         "backups": [],
-        "hasAlertTarget": false,
+        "hasAlertTarget": null,
         "undo": {
             "since": null, "nodes": [], "nearlyFullNodes": [], "isAvailable": true, "isOff": false,
             "trashSince": null, "trashBytes": 0, "hasDroppedEarly": false,
