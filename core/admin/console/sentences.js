@@ -134,6 +134,7 @@ const PREDICATES = {
   UndoDeletions: "undid deletions in the bucket {bucket}",
   CreateShareLink: "shared {object}",
   ReportBackup: ({ failure }) => (failure ? "reported that the backup {name} failed" : "reported a run of the backup {name}"),
+  UpdateBackupFolder: "recorded the number of a backup's run",
   ForgetBackup: "stopped monitoring the backup {name}",
 
   PutBucketVersioning: "configured versioning for the bucket {bucket}",

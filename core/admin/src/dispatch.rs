@@ -12,7 +12,7 @@ use crate::{
     alert, alias,
     auth::Tokens,
     authorize::AdminPrincipal,
-    backup, bucket, certificate, cluster,
+    backup, backup_folder, bucket, certificate, cluster,
     error::AdminError,
     fork, health, history, inspect, invitation, key, keyring, layout, lost, permission,
     query::{AdminQuery, INFO_LIST_DEFAULT, LIST_MAX},
@@ -221,6 +221,12 @@ pub(super) async fn dispatch_call(
             call.encode(backup::report(cx, &request.principal, call.parse(body)?).await?)
         }
         ClusterCall::ListBackups(call) => call.encode(backup::list(cx).await?),
+        ClusterCall::GetBackupFolder(call) => {
+            call.encode(backup_folder::get_last_run(cx, query.require("id")?).await?)
+        }
+        ClusterCall::UpdateBackupFolder(call) => {
+            call.encode(backup_folder::record_last_run(cx, call.parse(body)?).await?)
+        }
         ClusterCall::ForgetBackup(call) => {
             call.encode(backup::forget(cx, query.require("name")?).await?)
         }

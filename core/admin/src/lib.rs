@@ -17,6 +17,7 @@ pub mod auth;
 mod authorize;
 mod backup;
 mod backup_deletion;
+mod backup_folder;
 mod block;
 mod browser;
 mod bucket;

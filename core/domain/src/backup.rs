@@ -1,5 +1,5 @@
-//! The reports of backups. Each is a setting of the cluster with a row of its own, so every node
-//! has all of them.
+//! The reports of backups, and the last run of each backup's folder. Each is a setting of the
+//! cluster with a row of its own, so every node has all of them.
 
 use std::time::Duration;
 
@@ -12,6 +12,12 @@ use crate::{bucket::find::RowSource, setting::ClusterSetting};
 
 pub const REPORTS: ClusterSetting<BackupReport> =
     ClusterSetting::new(SettingPrefix::Backup, "the report of a backup");
+
+/// The number of the last run that has reached its end, by the random ID of its folder. The folder
+/// remembers that number too, and takes a lower or absent one for a rollback of the store. So no
+/// row is ever deleted.
+pub const LAST_RUNS: ClusterSetting<u64> =
+    ClusterSetting::new(SettingPrefix::BackupFolder, "the last run of a backup");
 
 /// Rows per read. It is small, because the last page may have other settings.
 const PAGE_ROWS: usize = 32;
@@ -61,14 +67,20 @@ pub struct BackupSchedule {
     pub counted: Option<Timestamp>,
     /// The time between that success and the one that had counted before.
     pub last_pause_secs: u64,
-    /// The pause of the last three regular runs. It outlasts irregular ones, because a backup must
-    /// not lose its warning by running late once.
+    /// The longest of the recent pauses. `None` before the third success.
     pub regular_pause_secs: Option<u64>,
 }
 
+/// The time without a success that a backup with this regular pause may have.
+fn allow_for_pause(pause_secs: u64) -> Duration {
+    ALLOWED_TIME_MIN.max(Duration::from_secs(pause_secs.saturating_mul(2)))
+}
+
 impl BackupSchedule {
-    /// Three runs are regular if their two pauses agree within a quarter. Pauses of up to a day
-    /// need not agree, as with runs only during office hours: the allowed time is the same for all.
+    /// A long pause, such as a weekend, raises the regular pause at once. Shorter ones lower it by
+    /// a quarter of their length, so it is still there when the long pause recurs. One pause counts
+    /// for at most four allowed times, because a wrong clock must not silence the warning for a
+    /// year.
     pub fn add_success(&mut self, now: Timestamp) {
         // A later time comes from a wrong clock. Waiting for it could take years.
         let Some(counted) = self.counted.filter(|counted| *counted <= now) else {
@@ -79,10 +91,10 @@ impl BackupSchedule {
         if pause < COUNTED_PAUSE_MIN.as_secs() {
             return;
         }
-        let longer = pause.max(self.last_pause_secs);
-        let is_daily = self.last_pause_secs > 0 && 2 * longer <= ALLOWED_TIME_MIN.as_secs();
-        if is_daily || pause.abs_diff(self.last_pause_secs) <= longer / 4 {
-            self.regular_pause_secs = Some(longer);
+        if self.last_pause_secs > 0 {
+            let regular = self.regular_pause_secs.unwrap_or(pause.min(self.last_pause_secs));
+            let credible = pause.min(allow_for_pause(regular).as_secs().saturating_mul(4));
+            self.regular_pause_secs = Some(credible.max(regular.saturating_sub(pause / 4)));
         }
         self.counted = Some(now);
         self.last_pause_secs = pause;
@@ -127,16 +139,13 @@ impl BackupReport {
     }
 
     /// The time without a success after which the backup is overdue. `None` for never, as for a
-    /// backup that is made by hand.
+    /// backup that has run only once or twice.
     pub fn find_allowed_time(&self) -> Option<Duration> {
         match self.overdue_after_secs {
             Some(NEVER_OVERDUE) => None,
             Some(seconds) => Some(Duration::from_secs(seconds)),
             None if self.failure.is_some() => Some(ALLOWED_TIME_MIN),
-            None => {
-                let pause = Duration::from_secs(self.schedule?.regular_pause_secs?);
-                Some(ALLOWED_TIME_MIN.max(pause.saturating_mul(2)))
-            }
+            None => Some(allow_for_pause(self.schedule?.regular_pause_secs?)),
         }
     }
 

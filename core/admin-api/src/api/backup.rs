@@ -123,6 +123,25 @@ pub struct BackupAnswer {
     pub turns_over: bool,
 }
 
+/// What the cluster remembers of the folder of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct BackupFolderResp {
+    /// The number of the last run that has reached its end. Null if none was recorded.
+    pub last_run: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct UpdateBackupFolderRequest {
+    /// 32 random hexadecimal digits in lower case.
+    pub id: String,
+    /// A number below the recorded one changes nothing.
+    pub last_run: u64,
+}
+
 /// The machine and the folder in the default name of a backup: `HOST:DIR`, or
 /// `HOST:DIR for BUCKET,BUCKET`.
 pub fn locate_backup(name: &str) -> Option<(&str, &str)> {

@@ -294,6 +294,12 @@ calls! {
         "Backup", Post, Changes("backup list"), [BACKUP_SCOPE];
     /// List the backups that have reported a run. Not in Garage.
     ListBackups() -> Vec<BackupResp>: "Backup", Get, Reads, [BACKUP_SCOPE];
+    /// Get the last run that a backup has recorded for its folder. Not in Garage.
+    GetBackupFolder() -> BackupFolderResp:
+        "Backup", Get ("id"), Reads, [BACKUP_SCOPE, "ListBackups"], level 12;
+    /// Record the last run in the folder of a backup, so that it notices a rollback. Not in Garage.
+    UpdateBackupFolder(UpdateBackupFolderRequest) -> Nothing:
+        "Backup", Post, Changes("backup list"), [BACKUP_SCOPE, "ReportBackup"], level 12;
     /// Forget the reports of a backup. Its files stay. Not in Garage.
     ForgetBackup() -> Nothing: "Backup", Post ("name"), Changes("backup list");
 }

@@ -275,8 +275,8 @@ async fn plan_deletion_answer(
     )];
     lines.extend(turns_over.then(|| {
         format!(
-            "It will no longer ask about {bucket}. To make it ask again, run `mews backup DIR \
-             --protect {bucket}`."
+            "It will no longer ask about {bucket}. To make it ask again, add --protect {bucket} to \
+             your backup command once."
         )
     }));
     let given_up = vec![format!("{run} {noticed} {objects}")];

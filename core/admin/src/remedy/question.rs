@@ -206,7 +206,7 @@ pub(super) fn list_texts(question: Question) -> (&'static str, Vec<(ChoiceKind, 
                 (Kind::ConfirmDeletion, "Yes: let them expire in the backup"),
                 (
                     Kind::TurnsOver,
-                    "Yes, this bucket's contents are replaced routinely: never ask again",
+                    "Yes, I expect this every time: let them expire, and never ask again",
                 ),
             ],
         ),

@@ -38,7 +38,9 @@ fn backup_scope_covers_only_its_own_calls() {
             "ListObjectRecords",
             "ListObjectParts",
             "ReportBackup",
-            "ListBackups"
+            "ListBackups",
+            "GetBackupFolder",
+            "UpdateBackupFolder"
         ]
     );
 }

@@ -5,10 +5,12 @@ use std::time::Duration;
 use mews_admin_api::api::ReportBackupRequest;
 use mews_base::date;
 use mews_core::testing::{Host, cluster::Cluster};
+use mews_domain::backup::LAST_RUNS;
+use mews_store::{Op, table::access::SettingRow};
 use serde_json::{Value, json};
 
 use super::backup_access::create_token;
-use crate::{backup::BACKUPS_MAX, metrics};
+use crate::{backup::BACKUPS_MAX, backup_folder::FOLDERS_MAX, metrics};
 
 const DAY: u64 = 86_400;
 
@@ -149,9 +151,18 @@ fn regular_runs_make_a_backup_overdue_when_they_stop() {
         ("weekly", &[7 * DAY, 7 * DAY], None, Some(14 * DAY)),
         ("hourly", &[HOUR; 10], None, Some(2 * DAY)),
         ("twice a day", &[16 * HOUR, 8 * HOUR], None, Some(2 * DAY)),
-        ("late once", &[DAY, DAY, HOUR, 5 * DAY], None, Some(2 * DAY)),
+        ("monthly", &[30 * DAY, 30 * DAY], None, Some(60 * DAY)),
+        ("weekdays", &[DAY, DAY, 3 * DAY, DAY, DAY, DAY, DAY], None, Some(4 * DAY)),
+        (
+            "every other week",
+            &[DAY, DAY, 8 * DAY, DAY, DAY, DAY, DAY, DAY, DAY],
+            None,
+            Some(13 * DAY),
+        ),
+        ("late once", &[DAY, DAY, 2 * DAY, DAY, DAY, DAY, DAY], None, Some(2 * DAY)),
+        ("a year by a wrong clock", &[DAY, DAY, 365 * DAY], None, Some(16 * DAY)),
         ("trial runs", &[2 * HOUR; 3], None, None),
-        ("by hand", &[DAY, 9 * DAY, 3 * DAY], None, None),
+        ("twice", &[DAY], None, None),
         ("no warning", &[DAY, DAY], Some(0), None),
         ("own time", &[DAY, DAY], Some(5 * DAY), Some(5 * DAY)),
     ];
@@ -251,4 +262,36 @@ fn question_about_purged_versions_names_them_and_a_new_bucket() {
     let answer = json!({ "problem": problem["remedy"]["problem"], "choice": "confirmDeletion" });
     let plan = host.admin("ApplyRemedy", &answer).ok().to_string();
     assert!(plan.contains("its copies of those versions in db~4f07 for good"), "{plan}");
+}
+
+fn build_folder_run(folder: usize, run: u64) -> Value {
+    json!({ "id": format!("{folder:032x}"), "lastRun": run })
+}
+
+#[test]
+fn last_run_of_a_folder_only_rises_and_is_read_by_a_majority() {
+    let mut cluster = Cluster::replicated(3);
+    let get = format!("GetBackupFolder?id={:032x}", 1);
+    assert_eq!(cluster.admin(0, &get, &Value::Null).ok(), json!({ "lastRun": null }));
+    cluster.set_down(&[2]);
+    for run in [7, 6] {
+        cluster.admin(0, "UpdateBackupFolder", &build_folder_run(1, run)).ok();
+    }
+    cluster.set_down(&[0]);
+    assert_eq!(cluster.admin(2, &get, &Value::Null).ok(), json!({ "lastRun": 7 }));
+    cluster.set_down(&[0, 1]);
+    assert_eq!(cluster.admin(2, &get, &Value::Null).error(), "503 ServiceUnavailable");
+}
+
+#[test]
+fn folder_beyond_the_limit_is_refused_and_evicts_no_other() {
+    let mut host = Host::new();
+    let mut row = SettingRow::default();
+    LAST_RUNS.set(&mut row, Some(&1), host.now.wall);
+    let keys = (1..FOLDERS_MAX).map(|folder| LAST_RUNS.key(&format!("{folder:032x}")));
+    host.apply_ops(keys.map(|key| Op::merge(key, &row)).collect());
+    host.admin("UpdateBackupFolder", &build_folder_run(0, 1)).ok();
+    assert_eq!(host.admin("UpdateBackupFolder", &build_folder_run(FOLDERS_MAX, 1)).status, 400);
+    host.admin("UpdateBackupFolder", &build_folder_run(0, 2)).ok();
+    assert_eq!(host.admin("GetBackupFolder?id=", &Value::Null).status, 400);
 }

@@ -252,8 +252,8 @@ codes! {
     // Backups.
     BACKUP_OVERDUE = "backup-overdue": Warning, Soon, Own, Sound,
         meaning: "A backup has not succeeded within its `--overdue-after` period. Without that \
-            option, the period is twice its regular pause and at least two days, or two days if \
-            its last run failed.",
+            option, the period is twice its longest recent pause and at least two days, or two \
+            days if its last run failed.",
         way: Ask(Question::Backup, "Check its schedule and its disk, then run it again. If it now \
             runs less often, add `--overdue-after`. If it is no longer in use, run `mews fix`.");
     BACKUP_DELETION = "backup-deletion": Warning, Soon, Own, Sound,

@@ -222,6 +222,8 @@ key_table! {
         SentAlerts = "alert/sent/",
         /// The report of a backup, by its name.
         Backup = "backup/",
+        /// The number of the last run in a backup's folder, by the folder's ID.
+        BackupFolder = "backup-folder/",
         /// The accepted differences between the options of nodes: a single row with an empty name.
         AcceptedDifferences = "options/accepted",
         /// The problems that the operator has accepted: a single row with an empty name.

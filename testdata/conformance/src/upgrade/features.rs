@@ -27,7 +27,7 @@ pub struct Feature {
     verify: fn(&BucketClient<'_>),
 }
 
-const FEATURES: [Feature; 18] = [
+const FEATURES: [Feature; 19] = [
     // First, because its snapshot empties the journal. A stored sample should have the other writes
     // in its journal.
     Feature { name: "undo", level: Level(6), store: store_undone, verify: verify_undone },
@@ -63,6 +63,7 @@ const FEATURES: [Feature; 18] = [
     Feature { name: "absence", level: Level(6), store: store_absence, verify: verify_absence },
     Feature { name: "retries", level: Level(9), store: store_retries, verify: verify_retries },
     Feature { name: "promoted", level: Level(10), store: store_promoted, verify: verify_promoted },
+    Feature { name: "last-run", level: Level(12), store: store_last_run, verify: verify_last_run },
 ];
 
 /// Stores all features up to this level, in buckets whose names begin with `prefix`. `token` is for
@@ -450,6 +451,16 @@ fn verify_report(bucket: &BucketClient<'_>) {
     let reports = bucket.call("GET ListBackups", None);
     let own = reports.as_array().expect("a list").iter().find(|it| it["name"] == bucket.name);
     assert_eq!(own.map(|report| &report["objects"]), Some(&json!(7)), "{reports}");
+}
+
+fn store_last_run(bucket: &BucketClient<'_>) {
+    let id = hex::encode(md5(bucket.name.as_bytes()));
+    bucket.call("POST UpdateBackupFolder", Some(json!({ "id": id, "lastRun": 7 })));
+}
+
+fn verify_last_run(bucket: &BucketClient<'_>) {
+    let id = hex::encode(md5(bucket.name.as_bytes()));
+    assert_eq!(bucket.call(&format!("GET GetBackupFolder?id={id}"), None)["lastRun"], 7);
 }
 
 fn list_members(bucket: &BucketClient<'_>) -> Vec<Value> {
