@@ -37,7 +37,8 @@ pub struct BackupArgs {
     /// a final / for a folder; can be repeated. Copies from earlier runs are treated as deleted
     #[argh(option, arg_name = "pattern")]
     pub exclude: Vec<String>,
-    /// how long to retain deleted and replaced objects; remembered for later runs (default: 30d)
+    /// how long to retain deleted and replaced objects; remembered for later runs, but with
+    /// --bucket only if it is longer than before (default: 30d)
     #[argh(option, arg_name = "duration", from_str_fn(parse_duration))]
     pub keep: Option<Duration>,
     /// also back up access keys and their secrets, in a file that other users cannot read;
@@ -67,7 +68,7 @@ pub struct BackupArgs {
     pub every: Option<Duration>,
     /// warn in `mews status` if this backup has not succeeded for this long; 0 disables the
     /// warning. The cluster remembers this setting (default: two intervals of --every, or after
-    /// three regular runs twice their pause, and at least two days)
+    /// three runs twice their longest recent pause, and at least two days)
     #[argh(option, arg_name = "duration", from_str_fn(parse_duration))]
     pub overdue_after: Option<Duration>,
     /// name of this backup in `mews status` (default: HOST:DIR)

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use mews_admin_api::api::{BackupDeletion, BackupResp};
-use mews_backup::Answer;
+use mews_backup::{Answer, RunReport};
 use mews_base::{plural::format_count, shell::quote};
 
 use super::args::BackupArgs;
@@ -25,33 +25,44 @@ pub fn list_answers(args: &BackupArgs, reports: &[BackupResp], is_first_run: boo
     answers
 }
 
-fn describe_deletion(deletion: &BackupDeletion) -> String {
+/// `keys` are a few of those that have vanished.
+fn describe_deletion(deletion: &BackupDeletion, keys: &[String]) -> String {
+    let examples = Vec::from_iter(keys.iter().map(|key| quote(key))).join(", ");
     if deletion.is_purge() {
         return format!(
-            "Most versions in the bucket {} were permanently deleted. They stay in the backup \
-             until you agree, even after a restore into a new bucket.",
+            "Most versions in the bucket {} were permanently deleted, such as those of \
+             {examples}. They stay in the backup until you agree, even after a restore into a new \
+             bucket.",
             deletion.bucket
         );
     }
     format!(
-        "Most of the bucket {} was deleted or overwritten: {}. They stay in the backup until you \
-         agree.",
+        "Most of the bucket {} was deleted or overwritten: {}, such as {examples}. They stay in \
+         the backup until you agree.",
         deletion.bucket,
         format_count(deletion.objects, "object", "objects")
     )
 }
 
-/// A warning for each deletion in the backup at `dir`, with the command for each possible answer.
-pub fn show_deletions(deletions: &[BackupDeletion], dir: &Path) -> Page {
-    let path = dir.display().to_string();
-    let dir = quote(&path);
-    deletions.iter().fold(Page::new(), |page, deletion| {
+/// A warning for each deletion in the backup at `dir`, with each possible answer, the safest first.
+///
+/// An answer is a flag, and no whole `mews backup` command. Such a command would lack the owner's
+/// `--bucket` and `--exclude`, and so would copy what must stay off this disk.
+pub fn show_deletions(report: &RunReport, dir: &Path) -> Page {
+    report.deletions.iter().fold(Page::new(), |page, deletion| {
         let bucket = quote(&deletion.bucket);
-        let here = BackupDeletion { dir: Some(path.clone()), ..deletion.clone() };
-        page.warning(describe_deletion(deletion)).lines([
+        let keys = report.vanished_keys.get(&deletion.bucket).map_or_default(Vec::as_slice);
+        let here = BackupDeletion { dir: Some(dir.display().to_string()), ..deletion.clone() };
+        page.warning(describe_deletion(deletion, keys)).lines([
             format!("  A mistake:        {}", here.format_recovery()),
-            format!("  It was meant:     mews backup {dir} --confirm-deletion {bucket}"),
-            format!("  It is by design:  mews backup {dir} --turns-over {bucket}"),
+            format!(
+                "  It was meant:     add --confirm-deletion {bucket} to your backup command once, \
+                 or answer in `mews fix`"
+            ),
+            format!(
+                "  It is by design:  add --turns-over {bucket} if you expect this every time; it \
+                 ends the protection of this bucket, also for these objects"
+            ),
         ])
     })
 }

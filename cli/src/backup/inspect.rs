@@ -41,11 +41,11 @@ pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
             "the backup is intact, but incomplete; see the lines with an exclamation mark"
                 .to_owned(),
         ),
-        _ => Some(format!(
+        _ => Some(
             "the backup is damaged. Check its disk. To copy the versions again that the store \
-             still has, run: mews backup {} --repair",
-            mews_base::shell::quote(&dir.to_string_lossy())
-        )),
+             still has, add --repair to your backup command once"
+                .to_owned(),
+        ),
     };
     let result = if failure.is_none() { " The backup is intact." } else { "" };
     let page = append_findings(append_findings(Page::new(), damage), omissions);

@@ -11,6 +11,7 @@ mod find;
 mod inspect;
 mod owner;
 mod report;
+mod rollback;
 mod run;
 mod unfinished;
 

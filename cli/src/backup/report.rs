@@ -51,12 +51,13 @@ pub fn show_report(report: &RunReport, name: &str, dir: &Path) -> Output {
         },
         "doubt": report.doubt,
         "deletions": report.deletions,
+        "vanishedKeys": report.vanished_keys,
         "changing": report.changing,
         "notes": report.notes,
         "omitted": report.omissions.count,
         "omissions": report.omissions.texts,
     });
-    let page = deletions::show_deletions(&report.deletions, dir);
+    let page = deletions::show_deletions(report, dir);
     let page = append_findings(page, &report.omissions).lines(report.summarize());
     let failure = match (&report.abort, report.omissions.count) {
         (Some(error), _) => Some(error.to_string()),

@@ -3,10 +3,10 @@
 //! A *run* is one update of the backup's folder. The cluster remembers a *report* of each backup,
 //! under a name such as `laptop:/mnt/usb/mews`. The report has the outcome of the last run, and the
 //! owner's answers from `mews fix`. The report also proves that this folder had a backup. So if the
-//! folder is empty now, its disk is probably not mounted, and the run is refused. A report
-//! that is older than the folder remembers shows that the store was rolled back.
+//! folder is empty now, its disk is probably not mounted, and the run is refused.
 
 use std::{
+    fmt::Display,
     path::Path,
     time::{Duration, Instant},
 };
@@ -20,7 +20,7 @@ use mews_base::date;
 use super::{
     args::BackupArgs,
     cluster::{self, ClusterSource},
-    deletions, report,
+    deletions, report, rollback,
     unfinished::{refuse_adoption, take_unfinished},
 };
 use crate::{
@@ -154,22 +154,6 @@ impl<'a> Backup<'a> {
         reports.iter().filter(|report| is_own(&report.name)).cloned().collect()
     }
 
-    /// Records in the folder if the cluster's `reports` show that the store was rolled back.
-    fn detect_rollback(
-        &self,
-        folder: &mut Folder,
-        reports: &[api::BackupResp],
-    ) -> Result<(), Failure> {
-        // The reports were fetched before the folder was locked. If another run has ended since,
-        // they look like a rollback, so a fresh list must confirm it.
-        if folder.is_ahead_of(reports)
-            && folder.is_ahead_of(&cluster::fetch_list(&self.client, call::ListBackups, &[])?)
-        {
-            folder.record_rollback().map_err(Failure::failed)?;
-        }
-        Ok(())
-    }
-
     /// Performs one run, and reports its outcome to the cluster.
     fn run_and_report(&self, turn: Turn) -> Result<RunReport, Failure> {
         let store = cluster::fetch_buckets(&self.client)?;
@@ -206,9 +190,7 @@ impl<'a> Backup<'a> {
             if let (Some(mut folder), Some(stored)) = (folder, stored)
                 && let Err(error) = folder.record_report(&stored)
             {
-                terminal::print_warning(&format!(
-                    "the backup may not notice a rollback of the store: {error}"
-                ));
+                warn_of_missing_evidence(&error);
             }
         }
         result
@@ -232,7 +214,7 @@ impl<'a> Backup<'a> {
         let mut keys = self.fetch_demanded_keys()?;
         let mut folder =
             Folder::open_for_run(dir, &store.cluster_id, adopts).map_err(Failure::failed)?;
-        self.detect_rollback(&mut folder, reports)?;
+        let evidence = rollback::detect_rollback(client, &mut folder, reports)?;
         let mut omissions = Vec::new();
         if args.forget_keys {
             folder.forget_keys().map_err(Failure::failed)?;
@@ -266,6 +248,9 @@ impl<'a> Backup<'a> {
         let report = mews_backup::run_backup(&mut folder, &source, options, &operator);
         terminal::clear_status_line();
         let mut report = report.map_err(Failure::failed)?;
+        if let Err(failure) = rollback::record_run(client, &mut folder, evidence, &report) {
+            warn_of_missing_evidence(&failure);
+        }
         let remarks = exclude.describe(report.abort.is_none());
         report.notes.extend(remarks.into_iter().map(|remark| remark + "."));
         Ok((folder, report))
@@ -299,6 +284,13 @@ impl<'a> Backup<'a> {
         }
         None
     }
+}
+
+/// It is only a warning, because the backup itself is done.
+fn warn_of_missing_evidence(reason: &impl Display) {
+    terminal::print_warning(&format!(
+        "the backup may not notice a rollback of the store: {reason}"
+    ));
 }
 
 /// Builds the name `HOST:DIR`. Symbolic links are not resolved, because the name must be the same

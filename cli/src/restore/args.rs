@@ -28,9 +28,9 @@ pub const DEFAULT_CONNECTIONS: usize = 16;
     example = "Restore a folder as it was two days ago:\n  {command_name} /mnt/usb/mews \
                --bucket photos --prefix 2026/ --at 2d",
     example = "Restore a deleted bucket with its permissions:\n  {command_name} /mnt/usb/mews \
-               --bucket photos --at 2d --allow-access",
+               --bucket photos --at 12 --allow-access",
     example = "Undo an attack without restoring the stolen key's access:\n  {command_name} \
-               /mnt/usb/mews --at 2d --overwrite --objects-only",
+               /mnt/usb/mews --at 12 --overwrite --objects-only",
     example = "Test a restore in a new private bucket:\n  {command_name} /mnt/usb/mews --bucket \
                photos --to photos-test",
     example = "Upload an ordinary folder:\n  {command_name} ~/Pictures --to photos",

@@ -4,12 +4,12 @@
 //! A *run* is one execution of `mews backup`. Its file has a *state* for each bucket: the settings
 //! and permissions, and the name of the bucket's folder in the backup.
 
-use std::rc::Rc;
+use std::{cmp::Ordering, rc::Rc};
 
 use mews_admin_api::api::{
     BucketRecord, GrantRecord, ListBucketRecordsResponse, PrefixGrantRecord,
 };
-use mews_backup::{BucketState, Folder, RunRecord, is_taken_by_stranger};
+use mews_backup::{BucketState, Catalog, Folder, RunRecord, is_taken_by_stranger};
 use mews_base::{plural::format_count, shell::quote};
 
 use super::{
@@ -18,9 +18,11 @@ use super::{
     exposure,
     keys::select_keys,
     placement::{FolderContents, FolderKind},
+    policy::rename_policy,
+    repetition::check_age,
     run::{
-        SelectedRun, add_stranded_buckets, advise_runs, check_overwrite, note_omissions,
-        read_earlier_runs, select_run,
+        SelectedRun, add_stranded_buckets, advise_largest_run, advise_runs, check_overwrite,
+        note_omissions, read_earlier_runs, select_run,
     },
 };
 use crate::{
@@ -58,7 +60,7 @@ pub fn read_backup(
     let mut run_notes = Notes::default();
     let mut run = select_run(&folder, args.at.as_deref(), &mut run_notes)?;
     add_stranded_buckets(&folder, &mut run.record, &args.bucket, &mut run_notes)?;
-    let states = select_states(&run.record, args)?;
+    let states = select_states(&folder, &run.record, args)?;
     // `--lost` takes contents from any run, so the damage and the omissions of the selected run do
     // not matter.
     if !args.lost {
@@ -89,6 +91,7 @@ pub fn read_backup(
             restored.push(state);
         }
     }
+    check_age(client, (&folder, number), (&inventory.buckets, target), args)?;
     check_overwrite(&folder, &run, &restored, args)?;
     if !args.bucket.is_empty() {
         let buckets = &inventory.buckets;
@@ -153,7 +156,7 @@ impl RunReader<'_> {
             rename_bucket(&mut bucket, name);
         }
         if !args.lost {
-            resolve_grants(&mut bucket, &mut inventory.keys, self.target);
+            resolve_grants(&mut bucket, &mut inventory.keys, self.target, args);
         }
         // A restore that has withheld a bucket's access key has given it this name. The next one,
         // which brings the key, must find the same bucket.
@@ -171,10 +174,21 @@ impl RunReader<'_> {
             return Ok(None);
         }
         if !args.lost {
-            if state.objects.is_none()
-                && !self.run.is_rebuilt
-                && let Some(exposure) = self.find_exposure(state, &limit)?
-            {
+            let existing = find_restored_bucket(&bucket, self.target);
+            rename_policy(&mut bucket, existing.map(|position| &self.target.buckets[position]));
+            let exposure = match state.objects {
+                Some(recorded) if self.has_surplus(state, recorded) => {
+                    inventory.notes.report_omission(format!(
+                        "bucket {}: its catalog has objects that were deleted before this run, so \
+                         they come back too. See `mews backup verify`",
+                        bucket.name()
+                    ));
+                    Some(exposure::Exposure::default())
+                }
+                None if !self.run.is_rebuilt => self.find_exposure(state, &limit)?,
+                Some(_) | None => None,
+            };
+            if let Some(exposure) = exposure {
                 // Even a restore that gives no access must keep these objects out of a bucket that
                 // is public now.
                 limit = ReaderLimit { is_final: true, ..ReaderLimit::default() };
@@ -217,6 +231,15 @@ impl RunReader<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Whether the catalog has more versions than the run has `recorded`, as in a copy of the
+    /// backup that has kept an expired file. The listing of the objects reports an unreadable
+    /// catalog.
+    fn has_surplus(&self, state: &BucketState, recorded: u64) -> bool {
+        let catalog = Catalog::open(self.folder, &state.folder);
+        let compared = catalog.and_then(|it| it.compare_lines(self.run.record.number, recorded));
+        compared.is_ok_and(Ordering::is_gt)
     }
 
     /// Whether a bucket that the run has not fully listed was less public at its last full listing.
@@ -340,31 +363,29 @@ fn has_usable_name(bucket: &SourceBucket, keys: &[InventoryKey]) -> bool {
 
 /// The buckets of a run that `--bucket` selects. Fails if the run lacks one of them.
 fn select_states<'a>(
+    folder: &Folder,
     run: &'a RunRecord,
     args: &RestoreArgs,
 ) -> Result<Vec<&'a BucketState>, Failure> {
-    let lacks = |what: &str| {
-        let number = run.number;
-        let advice = advise_runs(&args.dir);
-        Failure::Failed(format!(
-            "run {number} has {what}. Choose an earlier one with --at. {advice}"
-        ))
-    };
+    let number = run.number;
     for name in &args.bucket {
         if run.buckets.iter().any(|state| state.is_named(name)) {
             continue;
         }
-        if run.expired_buckets.iter().any(|state| state.is_named(name)) {
-            return Err(Failure::Failed(format!(
-                "the bucket {name} has expired from run {}. Choose a later one with --at. {}",
-                run.number,
-                advise_runs(&args.dir)
-            )));
-        }
-        return Err(lacks(&format!("no bucket {name}")));
+        let (reason, other) = if run.expired_buckets.iter().any(|state| state.is_named(name)) {
+            (format!("the bucket {name} has expired from run {number}"), "a later")
+        } else {
+            (format!("run {number} has no bucket {name}"), "an earlier")
+        };
+        let advice = advise_largest_run(folder, name, args)
+            .unwrap_or_else(|| format!("Choose {other} one with --at. {}", advise_runs(&args.dir)));
+        return Err(Failure::Failed(format!("{reason}. {advice}")));
     }
     if run.buckets.is_empty() {
-        return Err(lacks("no buckets"));
+        return Err(Failure::Failed(format!(
+            "run {number} has no buckets. Choose an earlier one with --at. {}",
+            advise_runs(&args.dir)
+        )));
     }
     let is_selected = |state: &&BucketState| {
         args.bucket.is_empty() || args.bucket.iter().any(|name| state.is_named(name))
@@ -454,8 +475,8 @@ fn rename_bucket(bucket: &mut SourceBucket, name: &str) {
     }
 }
 
-/// Drops the permissions of the access keys that neither the restore nor the cluster has, and adds
-/// a hint about them.
+/// Drops the permissions of the access keys that neither the restore nor the cluster has, and notes
+/// that. With `--keys`, it is an omission, because the user expects all applications to work again.
 ///
 /// The plan gives permissions only to the access keys in `keys`. An access key that exists only in
 /// the cluster shall get its permissions, too, so it is added to `keys`. It is added exactly as the
@@ -464,6 +485,7 @@ fn resolve_grants(
     bucket: &mut SourceBucket,
     keys: &mut Vec<InventoryKey>,
     target: &ClusterInventory,
+    args: &RestoreArgs,
 ) {
     let mut lacking = 0;
     for grant in std::mem::take(&mut bucket.grants) {
@@ -484,8 +506,14 @@ fn resolve_grants(
             "access key that had permissions",
             "access keys that had permissions",
         );
-        bucket
-            .notes
-            .hint(format!("the cluster lacks {lacking}. See --keys, or `mews bucket allow`"));
+        if args.keys {
+            bucket.notes.report_omission(format!(
+                "this run and the cluster lack {lacking}. Try another run with --at, or see `mews \
+                 bucket allow`"
+            ));
+        } else {
+            let hint = format!("the cluster lacks {lacking}. See --keys, or `mews bucket allow`");
+            bucket.notes.hint(hint);
+        }
     }
 }

@@ -18,6 +18,7 @@ pub struct EarlierState {
 }
 
 /// A bucket that may have objects from a time at which it was less public.
+#[derive(Default)]
 pub struct Exposure {
     /// The last run with a full listing of the bucket.
     listing_run: Option<u64>,

@@ -8,6 +8,8 @@
 //! |---|---|
 //! | `backup`, `plain` | which buckets the folder has |
 //! | `run`, `keys` | which run of a backup is used, and which of its access keys |
+//! | `repetition` | whether an age still means the run of an unfinished restore |
+//! | `policy` | by which name a policy refers to its bucket |
 //! | `placement` | how much of each bucket in the cluster the restore may change |
 //! | `objects_only` | what `--objects-only` leaves out, and what it must report |
 //! | `consent` | whether the restore may give access |
@@ -21,6 +23,8 @@ mod keys;
 mod objects_only;
 mod placement;
 mod plain;
+mod policy;
+mod repetition;
 mod run;
 
 use std::path::Path;

@@ -49,12 +49,26 @@ pub fn select_run(
     let invalid =
         || Failure::Usage(format!("--at: invalid run or time; examples: 12, {TIME_EXAMPLES}"));
     let choice = at.map(|text| parse_choice(text).ok_or_else(invalid)).transpose()?;
+    read_chosen_run(folder, choice, notes)
+}
+
+/// The number of the last run that had ended by this time. `None` if the backup has none.
+pub fn find_run_before(folder: &Folder, time: Timestamp) -> Option<u64> {
+    let run = read_chosen_run(folder, Some(RunChoice::Before(time)), &mut Notes::default());
+    run.ok().map(|run| run.record.number)
+}
+
+fn read_chosen_run(
+    folder: &Folder,
+    choice: Option<RunChoice>,
+    notes: &mut Notes,
+) -> Result<SelectedRun, Failure> {
     let mut numbers = folder.list_runs().map_err(Failure::failed)?;
     if numbers.is_empty() {
         // The files of all runs are lost, but the objects of the last one can still be restored.
         numbers.extend(folder.find_last_run().map_err(Failure::failed)?);
     }
-    let advice = if at.is_none() && numbers.len() > 1 {
+    let advice = if choice.is_none() && numbers.len() > 1 {
         "; --at selects an earlier one, and `mews backup find` shows the runs of a file"
     } else {
         ""
@@ -202,6 +216,20 @@ pub fn note_omissions(folder: &Folder, states: &[&BucketState], notes: &mut Note
             notes.report_omission(format!("run {}: {text}", run.number));
         }
     }
+}
+
+/// The sentence with the command for the run in which the bucket `name` was largest. `None` if no
+/// run has counted its objects. The last run with that bucket may have none, because S3 deletes
+/// only empty buckets.
+pub fn advise_largest_run(folder: &Folder, name: &String, args: &RestoreArgs) -> Option<String> {
+    let runs = folder.list_runs().ok()?.into_iter();
+    let sizes = runs.filter_map(|number| {
+        let run = folder.read_run_or_spare(number)?;
+        Some((run.buckets.iter().find(|state| state.is_named(name))?.objects?, number))
+    });
+    let (objects, number) = sizes.max()?;
+    let objects = format_count(objects, "object", "objects");
+    Some(format!("It was largest in run {number}, with {objects}: {}", args.format_command(number)))
 }
 
 /// The sentence that tells the user how to list the runs of the backup in `dir`.

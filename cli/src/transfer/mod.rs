@@ -57,7 +57,9 @@ pub struct Findings {
 
 /// Compares the settings and objects of all buckets. It changes none of them.
 pub fn compare_stores(session: &mut Session<'_>) -> Result<Findings, Failure> {
+    session.check_exclusions(false)?;
     let mut surveys = survey::survey_buckets(session)?;
+    session.check_exclusions(true)?;
     let lost = heal::survey_losses(session, &mut surveys);
     let preview = Preview::new(session, &surveys);
     Ok(Findings { surveys, lost, preview })

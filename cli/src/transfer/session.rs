@@ -146,6 +146,15 @@ impl<'a> Session<'a> {
         self.options.exclude.describe(has_compared_all && !self.source.purpose.only_heals())
     }
 
+    /// Refuses to replace or delete objects that `--exclude` was meant to spare.
+    pub(super) fn check_exclusions(&self, has_compared_all: bool) -> Result<(), Failure> {
+        let TransferOptions { flags, exclude, .. } = &self.options;
+        match exclude.find_mistake(has_compared_all) {
+            Some(mistake) if flags.overwrite || flags.delete => Err(Failure::Usage(mistake)),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     pub(super) fn has_temporary_key(&self) -> bool {
         self.key.is_some()
     }

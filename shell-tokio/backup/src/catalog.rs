@@ -6,6 +6,7 @@
 //! bucket.
 
 use std::{
+    cmp::Ordering,
     collections::{BTreeMap, BTreeSet, VecDeque},
     fs::File,
     io::{BufRead, BufReader},
@@ -157,17 +158,17 @@ impl<'a> Catalog<'a> {
         self.segments.range::<str, _>(before).next_back().or(self.segments.first_key_value())
     }
 
-    /// Whether the catalog has fewer than `recorded` lines for a *run*, one execution of the
-    /// backup. `recorded` is the number of versions that the run has counted in the bucket. Only
-    /// this comparison reveals that the file of a segment has disappeared. A damaged line counts as
-    /// present, because each reader of its segment reports it.
-    pub fn lacks_lines(&self, run: u64, recorded: u64) -> Result<bool, BackupError> {
+    /// Compares the lines for a *run*, one execution of the backup, with the number of versions
+    /// that the run has `recorded` for the bucket. Only this reveals that the file of a segment has
+    /// disappeared, or that a copy of the backup has kept one that has expired. A damaged line
+    /// explains a difference, because each reader of its segment reports it.
+    pub fn compare_lines(&self, run: u64, recorded: u64) -> Result<Ordering, BackupError> {
         let mut reader = self.read_keys("");
         let mut found = 0;
         while let Some(entries) = reader.next_key()? {
             found += entries.iter().filter(|entry| entry.is_in_run(run)).count() as u64;
         }
-        Ok(found + reader.damaged_lines < recorded)
+        Ok(recorded.clamp(found, found + reader.damaged_lines).cmp(&recorded))
     }
 
     /// Opens a reader for the keys that begin with `prefix`.

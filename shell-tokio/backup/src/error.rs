@@ -17,6 +17,11 @@ pub enum BackupError {
     )]
     SystemDisk(PathBuf),
     #[error(
+        "{0} would be in memory (tmpfs). Check that its disk is mounted. To use the system's \
+         disk, choose a folder outside /mnt and /media, for example below /srv"
+    )]
+    InMemory(PathBuf),
+    #[error(
         "{0} looks like a remote target, but Mews writes only to local folders. For a copy \
          elsewhere, see docs/backup.md#off-site-and-cloud-backups. For a local folder of this \
          name, put ./ before it"
@@ -37,7 +42,7 @@ pub enum BackupError {
     ForeignFile { dir: PathBuf, name: String },
     #[error(
         "{0} is the backup of another store. Choose another folder. If this store was restored \
-         from it, continue it with `mews backup --adopt`"
+         from it, add --adopt to your backup command once"
     )]
     OtherStore(PathBuf),
     #[error(
@@ -57,11 +62,11 @@ pub enum BackupError {
     DamagedFile(PathBuf),
     /// The path is the folder of the backup.
     #[error(
-        "{0}/{IDENTITY_FILE} is damaged. If this is the backup of this store, run `mews backup` \
-         with --adopt and your --keep"
+        "{0}/{IDENTITY_FILE} is damaged. If this is the backup of this store, add --adopt and \
+         your --keep to your backup command once"
     )]
     DamagedIdentity(PathBuf),
-    #[error("{0} is damaged. Delete it, and run the backup with --repair")]
+    #[error("{0} is damaged. Delete it, and add --repair to your backup command once")]
     DamagedJournal(PathBuf),
     #[error("{0} is a symbolic link or another disk. Put the folder itself back there")]
     ReplacedFolder(PathBuf),

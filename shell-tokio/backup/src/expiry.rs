@@ -12,7 +12,8 @@
 //! owner answers, the bucket has an *open question*, and none of its objects expire. The old runs
 //! must then stay, but only for that bucket. The old objects of all other buckets are still
 //! deleted, and each old run lists those buckets as expired. A bucket that a restore has not
-//! finished keeps all its runs in the same way, because the restore may be of any of them.
+//! finished keeps all its runs in the same way, because the restore may be of any of them. So does
+//! a bucket that `--bucket` leaves out, because the `--keep` of such a run may be meant to erase.
 //!
 //! The last run that has listed a bucket to its end also stays. An interrupted run has seen only a
 //! part of a deletion, which may be too small for a question. After ransomware has filled the disk,
@@ -90,15 +91,16 @@ fn choose_cutoffs(facts: ExpiryFacts) -> Cutoffs {
 
 /// Deletes all runs and contents that are due at the time `now`. In any case, the function moves
 /// damaged lines out of the catalogs, so that this run copies their versions again. `unfinished`
-/// has the folders of the buckets that a restore has not finished.
+/// has the folders of the buckets that a restore has not finished, and `unselected` has those that
+/// `--bucket` leaves out.
 pub fn expire_runs(
     folder: &Folder,
     identity: &Identity,
     now: Timestamp,
-    unfinished: &BTreeSet<String>,
+    (unfinished, unselected): (&BTreeSet<String>, &BTreeSet<String>),
     report: &mut RunReport,
 ) -> Result<(), BackupError> {
-    let mut cutoffs = choose_cutoffs(gather_facts(folder, identity, now, report)?);
+    let mut cutoffs = choose_cutoffs(gather_facts(folder, identity, now, unselected, report)?);
     cutoffs.awaited.extend(unfinished.iter().map(|bucket| (bucket.clone(), 0)));
     let oldest_run = cutoffs.find_oldest_run();
     for &[run, next_run] in folder.list_runs()?.array_windows() {
@@ -129,6 +131,7 @@ fn gather_facts(
     folder: &Folder,
     identity: &Identity,
     now: Timestamp,
+    unselected: &BTreeSet<String>,
     report: &mut RunReport,
 ) -> Result<ExpiryFacts, BackupError> {
     let mut starts = Vec::new();
@@ -144,8 +147,7 @@ fn gather_facts(
             }
         }
     }
-    let retention =
-        Retention { starts: &starts, now, keep: Duration::from_secs(identity.keep_secs) };
+    let retention = Retention { starts: &starts, now, keep: report.keep };
     if report.coverage == Coverage::Whole
         && let Some(pause) = retention.find_uncounted_pause()
     {
@@ -170,6 +172,18 @@ fn gather_facts(
     }
     let awaited = deletions.found.into_iter().map(|open| (open.shown.bucket, open.first_run));
     let awaited = facts.awaited.insert(awaited.collect());
+    let remembered = Retention { keep: Duration::from_secs(identity.keep_secs), ..retention };
+    for bucket in unselected {
+        // Without a deleted object, the old runs have only the bucket's former settings. They
+        // expire as usual, or a bucket that no run selects any more would keep all runs for ever.
+        let mut oldest = kept.find_oldest(bucket);
+        let has_history = Catalog::open(folder, bucket).and_then(|it| it.may_have_old_versions());
+        if matches!(has_history, Ok(false)) {
+            oldest = oldest.max(remembered.find_oldest_kept().unwrap_or(0));
+        }
+        let needed = awaited.entry(bucket.clone()).or_insert(oldest);
+        *needed = oldest.min(*needed);
+    }
     for (bucket, run) in kept.list_outdated_listings() {
         let turns_over = identity.consents.get(bucket).is_some_and(|it| it.turns_over);
         let oldest = awaited.get(bucket).map_or(oldest_by_age, |first| oldest_by_age.min(*first));

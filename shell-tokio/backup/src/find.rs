@@ -3,7 +3,7 @@
 //! Each bucket has a *catalog*, an index with a line for each version. A *run* is one execution of
 //! the backup.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{cmp::Ordering, collections::BTreeMap, path::PathBuf};
 
 use crate::{
     catalog::{self, Catalog},
@@ -50,10 +50,12 @@ pub fn find_versions(
         let Some(recorded) = state.objects else { continue };
         // A catalog that cannot be read is reported by the second loop, which searches it.
         let catalog = Catalog::open(folder, &state.folder);
-        let lacks_lines = catalog.and_then(|catalog| catalog.lacks_lines(last.number, recorded));
-        if lacks_lines.unwrap_or(false) {
-            damage.add(format!("bucket {}: its catalog lacks objects", state.folder));
-        }
+        let fault = match catalog.and_then(|it| it.compare_lines(last.number, recorded)) {
+            Ok(Ordering::Less) => "lacks objects",
+            Ok(Ordering::Greater) => "has objects that were deleted",
+            Ok(Ordering::Equal) | Err(_) => continue,
+        };
+        damage.add(format!("bucket {}: its catalog {fault}", state.folder));
     }
     for bucket in catalog::list_buckets(folder)? {
         match search.search_bucket(&bucket) {

@@ -41,7 +41,7 @@ pub const RESERVE_FILE: &str = ".mews/incoming/reserve";
 const SYSTEM_NAMES: [&str; 5] =
     ["lost+found", "System Volume Information", "$RECYCLE.BIN", "@eaDir", "#recycle"];
 
-/// Only the owner may enter a new backup, because it will contain all private objects of the store.
+/// Only the owner may enter a backup, because it contains all private objects of the store.
 const PRIVATE_MODE: u32 = 0o700;
 
 #[derive(Serialize, Deserialize)]
@@ -124,10 +124,8 @@ impl Folder {
     fn open_for_writing(dir: &Path, cluster_id: &str, writer: Writer) -> Result<Self, BackupError> {
         Self::check_target(dir)?;
         let is_new = !Self::is_backup(dir)?;
-        let mut opening_notes = Vec::new();
         if is_new {
             create_folder(dir)?;
-            opening_notes.extend(close_to_others(dir)?);
         }
         let root = Root::open(dir)?;
         root.create_folders(META_DIR)?;
@@ -140,7 +138,7 @@ impl Folder {
             root,
             identity: stored.clone(),
             pending: BTreeMap::new(),
-            opening_notes,
+            opening_notes: Vec::new(),
             _lock: Some(lock),
         };
         // The file of each run has a copy of the identity, in case `backup.json` is damaged.
@@ -172,12 +170,16 @@ impl Folder {
                 consents: BTreeMap::new(),
                 purges_from_run: None,
                 last_success: None,
+                id: None,
+                acknowledged_run: None,
+                rolled_back: false,
             },
             None => return Err(BackupError::DamagedIdentity(dir.to_owned())),
         };
         if adopts {
             identity.forget_store();
         }
+        folder.opening_notes.extend(close_to_others(dir)?);
         folder.recover()?;
         folder.update_identity(identity)?;
         Ok(folder)
@@ -319,6 +321,12 @@ impl Folder {
         Ok(!self.list_key_files()?.is_empty())
     }
 
+    /// Whether a restore of this run can bring access keys: its own, or those of an earlier run.
+    pub(crate) fn has_keys_for_run(&self, run: u64) -> Result<bool, BackupError> {
+        let last_usable = run_file(run, "keys.json");
+        Ok(self.list_key_files()?.iter().any(|file| *file <= last_usable))
+    }
+
     /// Deletes the access keys of all runs.
     pub fn forget_keys(&self) -> Result<(), BackupError> {
         self.list_key_files()?.iter().try_for_each(|file| self.root.remove_file(file))?;
@@ -402,7 +410,7 @@ fn create_folder(dir: &Path) -> Result<(), BackupError> {
     }
 }
 
-/// Makes the folder of a new backup private if all users may enter it, and returns a note about
+/// Makes the folder of a backup private if all users may enter it, and returns a note about
 /// that. A folder that is open only to a group stays so, because it was prepared for a reader.
 fn close_to_others(dir: &Path) -> Result<Option<String>, BackupError> {
     let is_open = || match dir.metadata() {

@@ -65,15 +65,35 @@ pub struct Identity {
     pub purges_from_run: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_success: Option<ReportedSuccess>,
+    /// The random ID under which the store keeps the number of this folder's last run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The last number that the store has acknowledged under that ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acknowledged_run: Option<u64>,
+    /// Whether a run has found the store rolled back, and objects may still be missing there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rolled_back: bool,
 }
 
 impl Identity {
     /// Forgets what was true only of the store so far, for `--adopt`.
     pub fn forget_store(&mut self) {
-        self.last_success = None;
+        self.forget_acknowledgements();
         for consent in self.consents.values_mut() {
             consent.bucket_id = None;
         }
+    }
+
+    /// Ends a rollback. Until the store acknowledges another run, no further one is noticed.
+    pub fn forget_acknowledgements(&mut self) {
+        self.last_success = None;
+        self.acknowledged_run = None;
+        self.rolled_back = false;
+    }
+
+    pub fn is_rolled_back(&self) -> bool {
+        self.rolled_back || self.last_success.as_ref().is_some_and(|success| success.rolled_back)
     }
 }
 
@@ -86,7 +106,7 @@ pub struct ReportedSuccess {
     pub name: String,
     /// The `lastSuccess` of the report, by the store's clock.
     pub time: String,
-    /// Whether a run has found an older `lastSuccess` in the store, which proves a rollback.
+    /// Means the same as [`Identity::rolled_back`]. Release 0.11.0 knows only this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rolled_back: bool,
 }

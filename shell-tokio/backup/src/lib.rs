@@ -63,6 +63,7 @@ pub use folder::{DEFAULT_KEEP, Folder};
 pub use format::{BucketState, Entry, KeyRecord, MissingReason, RunRecord};
 pub use remote::looks_remote;
 pub use report::{Expired, Findings, RunProgress, RunReport};
+pub use rollback::{Recovery, Verdict};
 pub use run::{RunOptions, run_backup};
 pub use source::{Coverage, KeyListing, ListError, ObjectReader, ReadError, Source};
 pub use verify::{VerifyReport, verify_backup};

@@ -23,6 +23,7 @@ struct Mount {
     /// subvolume, this is not `/`.
     root: PathBuf,
     point: PathBuf,
+    is_tmpfs: bool,
 }
 
 /// Fails if the absolute path `dir` is meant for a disk that is not mounted. On a system that lacks
@@ -38,6 +39,9 @@ pub fn check_mounted(dir: &Path) -> Result<(), BackupError> {
     }
     if lacks_own_disk(&real, Path::new("/"), &mounts) {
         return Err(BackupError::SystemDisk(dir.to_owned()));
+    }
+    if is_on_placeholder(&real, Path::new("/"), &mounts) {
+        return Err(BackupError::InMemory(dir.to_owned()));
     }
     Ok(())
 }
@@ -77,18 +81,28 @@ fn find_missing_mount(path: &Path, fstab: &str, mounts: &[Mount]) -> Option<Stri
 /// mount. But within its own file system, a folder on a mounted disk is called `/mews`, whereas one
 /// on the system's disk is still called `/mnt/usb/mews`, perhaps below the name of a subvolume.
 fn lacks_own_disk(path: &Path, top: &Path, mounts: &[Mount]) -> bool {
-    let inner_paths = mounts.iter().filter_map(|mount| {
-        Some((&mount.point, mount.root.join(path.strip_prefix(&mount.point).ok()?)))
-    });
-    // Of several mounts at one point, the last one hides the others.
-    let Some((_, inner_path)) = inner_paths.max_by_key(|(point, _)| point.as_os_str().len()) else {
-        return false;
-    };
+    let Some((mount, below)) = find_mount(path, mounts) else { return false };
+    let inner_path = mount.root.join(below);
     MOUNT_FOLDERS.into_iter().any(|name| {
         // On some systems, `/mnt` is a link to `/var/mnt`.
         let Ok(folder) = top.join(name).canonicalize() else { return false };
         path.strip_prefix(folder).is_ok_and(|rest| inner_path.ends_with(Path::new(name).join(rest)))
     })
+}
+
+/// Whether the real path `path` is on a tmpfs at `/mnt` or `/media` of the tree `top`. Some systems
+/// keep their mount points there. A tmpfs further down is deliberate.
+fn is_on_placeholder(path: &Path, top: &Path, mounts: &[Mount]) -> bool {
+    let Some((mount, _)) = find_mount(path, mounts) else { return false };
+    let is_at = |name| top.join(name).canonicalize().is_ok_and(|folder| folder == mount.point);
+    mount.is_tmpfs && MOUNT_FOLDERS.into_iter().any(is_at)
+}
+
+/// The mount that has the real path `path`, and the part of the path below its mount point.
+fn find_mount<'a>(path: &'a Path, mounts: &'a [Mount]) -> Option<(&'a Mount, &'a Path)> {
+    let above = mounts.iter().filter_map(|it| Some((it, path.strip_prefix(&it.point).ok()?)));
+    // Of several mounts at one point, the last one hides the others.
+    above.max_by_key(|(mount, _)| mount.point.as_os_str().len())
 }
 
 /// The real path of the nearest existing folder at or above `path`. It also follows a link whose
@@ -116,7 +130,8 @@ fn list_points(fstab: &str) -> impl Iterator<Item = String> {
 fn parse_mounts(mountinfo: &str) -> Vec<Mount> {
     let parse_line = |line: &str| {
         let mut paths = line.split(' ').skip(3).map(|field| PathBuf::from(unescape_path(field)));
-        Some(Mount { root: paths.next()?, point: paths.next()? })
+        let is_tmpfs = line.contains(" - tmpfs ");
+        Some(Mount { root: paths.next()?, point: paths.next()?, is_tmpfs })
     };
     mountinfo.lines().filter_map(parse_line).collect()
 }
@@ -189,6 +204,27 @@ mod tests {
                 lacks_own_disk(&top.join(path), top, &table),
                 is_refused,
                 "{path}: {mounts}"
+            );
+        }
+    }
+
+    #[test]
+    fn tmpfs_is_no_disk_at_mnt_itself_but_is_one_further_down() {
+        let (_tree, top) = create_tree(&["mnt/usb"]);
+        for (mounts, is_refused) in [
+            (&[("mnt", "tmpfs")][..], true),
+            (&[("mnt", "ext4")], false),
+            (&[("mnt/usb", "tmpfs")], false),
+            (&[("mnt", "tmpfs"), ("mnt/usb", "ext4")], false),
+        ] {
+            let format =
+                |(point, kind): &(_, _)| format!("2 1 0:1 / {top}/{point} rw - {kind} x rw\n");
+            let table = parse_mounts(&mounts.iter().map(format).collect::<String>());
+            let top = Path::new(&top);
+            assert_eq!(
+                is_on_placeholder(&top.join("mnt/usb"), top, &table),
+                is_refused,
+                "{mounts:?}"
             );
         }
     }

@@ -4,7 +4,7 @@
 //! Any omission makes the run incomplete, and the exit code 1. So does a store that reports lost
 //! data or was rolled back, because its listings then prove nothing.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use mews_admin_api::api::BackupDeletion;
 use mews_base::{plural::format_count, size::BinarySize, span::spell_duration};
@@ -12,6 +12,7 @@ use mews_base::{plural::format_count, size::BinarySize, span::spell_duration};
 use crate::{
     error::BackupError,
     format::{Entry, FOUND_DIR, MissingReason, format_version},
+    rollback::Recovery,
     source::Coverage,
 };
 
@@ -112,8 +113,10 @@ pub struct RunReport {
     /// Whether the source was the whole store or only a part, and whether the store has reported
     /// lost data.
     pub coverage: Coverage,
-    /// What the owner can do, if the store was rolled back. `coverage` is then `AfterLoss`.
-    pub rollback_advice: Option<String>,
+    /// Whether the store was rolled back. `coverage` is then `AfterLoss`.
+    pub is_rolled_back: bool,
+    /// What the owner can do, if `coverage` is `AfterLoss`.
+    pub recovery: Option<Recovery>,
     /// How long deleted objects stay in the backup.
     pub keep: Duration,
     pub expired: Expired,
@@ -123,6 +126,9 @@ pub struct RunReport {
     pub unreadable_run: Option<BackupError>,
     /// Large deletions. Their objects stay in the backup until the owner agrees.
     pub deletions: Vec<BackupDeletion>,
+    /// A few of the vanished keys for the bucket of each deletion. The store does not get them,
+    /// because its alerts would then have the names of objects.
+    pub vanished_keys: BTreeMap<String, Vec<String>>,
     /// The buckets that clients still changed while the run listed them for the last time.
     pub changing: Vec<String>,
     /// The number of objects that the source no longer lists, but that the backup does not take for
@@ -207,6 +213,10 @@ impl RunReport {
             && self.omissions.count == self.lasting_omissions
     }
 
+    fn advise_after_rollback(&self) -> Option<String> {
+        self.recovery.as_ref().filter(|_| self.is_rolled_back).map(Recovery::advise_after_rollback)
+    }
+
     /// Why the backup is not complete, in one line. `None` after a successful run.
     pub fn describe_failure(&self) -> Option<String> {
         if let Some(error) = &self.abort {
@@ -215,7 +225,7 @@ impl RunReport {
         match (self.omissions.texts.first(), self.omissions.count) {
             (Some(first), 1) => Some(format!("incomplete: {first}")),
             (Some(first), count) => Some(format!("incomplete in {count} places, such as {first}")),
-            (None, _) if let Some(advice) = &self.rollback_advice => {
+            (None, _) if let Some(advice) = self.advise_after_rollback() => {
                 Some(format!("the store was rolled back to an earlier state. {advice}"))
             }
             (None, _) if self.coverage == Coverage::AfterLoss => Some(
@@ -239,12 +249,12 @@ impl RunReport {
         }));
         if self.left_in_place > 0 {
             let left_in_place = format_objects(self.left_in_place);
-            lines.push(if self.rollback_advice.is_some() {
+            lines.push(if self.is_rolled_back {
                 format!("Missing or older in the store, and left in place: {left_in_place}.")
-            } else if self.coverage == Coverage::AfterLoss {
+            } else if let Some(Recovery { command, .. }) = &self.recovery {
                 format!(
-                    "Gone from the store, which reports lost data, and left in place: {left_in_place}. \
-                     `mews restore` brings them back."
+                    "Gone from the store, which reports lost data, and left in place: \
+                     {left_in_place}. `{command}` brings them back."
                 )
             } else if self.coverage == Coverage::Whole {
                 format!("Missing during an unfinished restore, and left in place: {left_in_place}.")
@@ -254,7 +264,7 @@ impl RunReport {
         }
         // The advice is a line of its own only if the run has failed for another reason, too.
         // Otherwise, `describe_failure` includes it.
-        if let Some(advice) = &self.rollback_advice
+        if let Some(advice) = self.advise_after_rollback()
             && (self.abort.is_some() || self.omissions.count > 0)
         {
             lines.push(format!("The store was rolled back to an earlier state. {advice}."));

@@ -15,10 +15,11 @@ use std::{
 };
 
 use mews_admin_api::api::BucketRecord;
-use mews_base::{date, time::Timestamp};
+use mews_base::{date, span::spell_duration, time::Timestamp};
 
 use crate::{
     buckets::{BucketPlan, copy_buckets, plan_buckets, retire_buckets},
+    catalog,
     context::{Operator, RunContext, Transfer},
     deletion::{self, Answer},
     error::BackupError,
@@ -26,7 +27,8 @@ use crate::{
     folder::Folder,
     format::{BucketState, Identity, KeyRecord, RunRecord},
     report::RunReport,
-    rollback, shared_files,
+    rollback::{self, Recovery},
+    shared_files,
     source::{Coverage, Source},
 };
 
@@ -41,7 +43,8 @@ pub struct RunOptions {
     pub selection: Vec<String>,
     /// The access keys to store with this run.
     pub keys: Option<Vec<KeyRecord>>,
-    /// How long deleted objects stay. `None` uses the value that the backup remembers.
+    /// How long deleted objects stay. `None` uses the value that the backup remembers. With a
+    /// `selection`, the backup remembers only a longer one, because it holds for all buckets.
     pub keep: Option<Duration>,
     /// The present time by each available clock, such as the store's and this machine's. The expiry
     /// uses the earliest, and the run is dated by the latest. So one wrong clock expires nothing
@@ -107,7 +110,10 @@ pub fn run_backup(
     note_unfinished_restores(&unfinished, &left_out, &mut report);
 
     let earliest = options.clocks.iter().min().copied().unwrap_or_default();
-    expiry::expire_runs(folder, &identity, earliest, &unfinished, &mut report)?;
+    let unselected = states.iter().map(|state| state.folder.clone());
+    let mut unselected = BTreeSet::from_iter(unselected.chain(catalog::list_buckets(folder)?));
+    unselected.retain(|bucket| report.is_selective && !selected.contains(bucket));
+    expiry::expire_runs(folder, &identity, earliest, (&unfinished, &unselected), &mut report)?;
     shared_files::separate_after_move(folder, &mut identity)?;
     folder.update_identity(identity.clone())?;
 
@@ -194,13 +200,15 @@ fn begin_run(
     let notes = deletion::apply_answers(folder, identity, &options.answers, buckets)?;
     deletion::bind_turnover_to_buckets(identity, buckets, selected, run);
     identity.purges_from_run.get_or_insert(run);
+    let is_after_loss = options.coverage == Coverage::AfterLoss;
     let mut report = RunReport {
         run,
         keep: options.keep.unwrap_or(Duration::from_secs(identity.keep_secs)),
         doubt: options.doubt.clone(),
         coverage: options.coverage,
         is_selective: !options.selection.is_empty(),
-        rollback_advice: rollback::format_advice(folder, identity, options.coverage),
+        is_rolled_back: is_after_loss && identity.is_rolled_back(),
+        recovery: is_after_loss.then(|| Recovery::plan(folder, identity)).transpose()?,
         notes,
         ..RunReport::default()
     };
@@ -208,7 +216,14 @@ fn begin_run(
     for omission in &options.omissions {
         report.omissions.add(omission.clone());
     }
-    identity.keep_secs = report.keep.as_secs();
+    if report.is_selective && report.keep.as_secs() < identity.keep_secs {
+        report.notes.push(format!(
+            "--keep applies only to this run and its buckets. The backup remembers {}.",
+            spell_duration(Duration::from_secs(identity.keep_secs))
+        ));
+    } else {
+        identity.keep_secs = report.keep.as_secs();
+    }
     identity.decrypts |= options.decrypts;
     identity.last_run = report.run;
     Ok(report)
@@ -228,7 +243,7 @@ fn note_unfinished_restores(
     }
     let advice = if report.coverage == Coverage::Partial {
         "; export it into a new folder"
-    } else if report.rollback_advice.is_some() {
+    } else if report.is_rolled_back {
         // The store does not know of its rollback, so `mews fix` has nothing to say about it.
         ""
     } else {
@@ -254,7 +269,10 @@ fn end_run(
     record.earliest_end = Some(date::to_iso8601(now));
     folder.recover()?;
     if report.coverage != Coverage::Partial {
-        report.deletions = deletion::ask_about_deletions(folder, &mut identity, now)?;
+        for open in deletion::ask_about_deletions(folder, &mut identity, now)? {
+            report.vanished_keys.insert(open.shown.bucket.clone(), open.vanished_keys);
+            report.deletions.push(open.shown);
+        }
     }
     record_omissions(&mut record, report);
     record.backup = Some(identity.clone());

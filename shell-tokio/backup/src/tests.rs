@@ -23,6 +23,7 @@ mod decisions;
 mod nights;
 mod opening;
 mod rollback;
+mod selection;
 mod unfinished;
 mod vanished;
 

@@ -91,8 +91,15 @@ fn verify_bucket(
     let count_versions = |run: u64| growth.range(..=run).map(|(_, added)| added).sum::<i64>();
     let short_run =
         recorded.iter().rfind(|(run, count)| count_versions(**run) < count.cast_signed());
+    let long_run =
+        recorded.iter().rfind(|(run, count)| count_versions(**run) > count.cast_signed());
     let damage = folder.build_damage_error(&format!("{CATALOG_DIR}/{bucket}"));
-    if let Some((run, _)) = short_run {
+    if let Some((run, _)) = long_run {
+        report.damage.add(format!(
+            "{damage}: it has objects that were deleted before run {run}. If this backup is a \
+             copy, update it with a tool that deletes files too, such as `rsync --delete`"
+        ));
+    } else if let Some((run, _)) = short_run {
         report.damage.add(format!("{damage}: it lacks objects of run {run}"));
     } else if reader.damaged_lines > 0 {
         report.damage.add(damage.to_string());

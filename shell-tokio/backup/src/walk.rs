@@ -321,9 +321,7 @@ impl BucketWalk<'_> {
             // A client may have written the key again since the rollback. Its lost versions must
             // still count as missing, or the run would end the warning about the rollback, and the
             // owner would never learn of their loss.
-            Coverage::AfterLoss if self.report.rollback_advice.is_some() => {
-                add_lost_history(old, &listed)
-            }
+            Coverage::AfterLoss if self.report.is_rolled_back => add_lost_history(old, &listed),
             Coverage::Whole | Coverage::AfterLoss | Coverage::Partial => return listed,
         };
         if wanted != listed {

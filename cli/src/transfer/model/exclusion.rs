@@ -61,6 +61,32 @@ struct Pattern {
     given: String,
     expanded: String,
     has_matched: AtomicBool,
+    /// `given` with `/*` appended, for a user who has left out the final slash of a folder.
+    as_folder: String,
+    has_matched_as_folder: AtomicBool,
+}
+
+impl Pattern {
+    /// What to write instead, if the pattern seems to be meant for folders, but spares none of
+    /// their objects. The bare `*/` is meant for the markers of all folders.
+    fn describe_mistake(&self, has_listed_all: bool) -> Option<String> {
+        let given = quote(&self.given);
+        if self.expanded.ends_with('/') && self.given != "*/" {
+            let cure = quote(&format!("{}*", self.given));
+            return Some(format!(
+                "--exclude {given} matches only the empty markers of folders. For their objects, \
+                 write {cure}"
+            ));
+        }
+        let is_unused = has_listed_all && !self.has_matched.load(Relaxed);
+        (is_unused && self.has_matched_as_folder.load(Relaxed)).then(|| {
+            format!(
+                "--exclude {given} matches no bucket and no BUCKET/KEY. For the objects in that \
+                 folder, write {}",
+                quote(&self.as_folder)
+            )
+        })
+    }
 }
 
 #[derive(Debug, Default)]
@@ -76,6 +102,8 @@ impl Exclusions {
             given: given.clone(),
             expanded: expand_folder(given),
             has_matched: AtomicBool::new(false),
+            as_folder: format!("{given}/*"),
+            has_matched_as_folder: AtomicBool::new(false),
         });
         Self { patterns: patterns.collect(), buckets: Mutex::default() }
     }
@@ -104,6 +132,10 @@ impl Exclusions {
             if names.iter().any(|name| name.matches(&pattern.expanded, path)) {
                 pattern.has_matched.store(true, Relaxed);
                 is_excluded = true;
+            } else if !pattern.has_matched.load(Relaxed)
+                && names.iter().any(|name| name.matches(&pattern.as_folder, path))
+            {
+                pattern.has_matched_as_folder.store(true, Relaxed);
             }
         }
         is_excluded
@@ -114,13 +146,21 @@ impl Exclusions {
         let buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         let mut lines: Vec<String> =
             buckets.iter().map(|name| format!("--exclude leaves out the bucket {name}")).collect();
-        if has_listed_all {
-            let unused = self.patterns.iter().filter(|it| !it.has_matched.load(Relaxed));
-            lines.extend(unused.map(|it| {
-                format!("--exclude {} matches no bucket and no BUCKET/KEY", quote(&it.given))
-            }));
+        for pattern in &self.patterns {
+            if let Some(mistake) = pattern.describe_mistake(has_listed_all) {
+                lines.push(mistake);
+            } else if has_listed_all && !pattern.has_matched.load(Relaxed) {
+                let given = quote(&pattern.given);
+                lines.push(format!("--exclude {given} matches no bucket and no BUCKET/KEY"));
+            }
         }
         lines
+    }
+
+    /// Describes the first pattern that fails to spare the folder that it seems to mean. Any other
+    /// unused pattern is no mistake: those of a backup match nothing in that backup.
+    pub fn find_mistake(&self, has_listed_all: bool) -> Option<String> {
+        self.patterns.iter().find_map(|pattern| pattern.describe_mistake(has_listed_all))
     }
 }
 

@@ -28,6 +28,11 @@ impl RestoreScope {
         Self { part, has_chosen_run }
     }
 
+    /// Whether the restore whose scope is printed as `text` has `--at`.
+    pub fn names_chosen_run(text: &str) -> bool {
+        text.ends_with(CHOSEN_RUN_SUFFIX)
+    }
+
     pub fn is_whole(&self) -> bool {
         self.part == WHOLE
     }

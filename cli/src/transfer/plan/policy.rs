@@ -38,13 +38,18 @@ pub fn normalize(document: &str) -> Option<Value> {
     serde_json::from_str(document).map(sort_arrays).ok()
 }
 
-/// The policy with `name` in place of the `former` names in its resources. `None` if it has none of
-/// them. A condition stays as it is, although the name of a website may occur there, too.
-pub fn rename_bucket(document: &str, former: &[String], name: &str) -> Option<String> {
+/// The policy with `name` in place of each name in its resources that `is_former`. `None` if it
+/// has no such name. A condition stays as it is, although the name of a website may occur there,
+/// too.
+pub fn rename_bucket(
+    document: &str,
+    is_former: impl Fn(&str) -> bool,
+    name: &str,
+) -> Option<String> {
     let rename = |resource: &mut Value| {
         let rest = resource.as_str().and_then(|it| it.strip_prefix(ARN_PREFIX)).unwrap_or_default();
         let (bucket, keys) = rest.split_at(rest.find(['/', '*', '?', '$']).unwrap_or(rest.len()));
-        if former.iter().any(|former| former == bucket) {
+        if !bucket.is_empty() && is_former(bucket) {
             *resource = json!(format!("{ARN_PREFIX}{name}{keys}"));
         }
     };
@@ -348,10 +353,10 @@ mod tests {
         let mut statement = read_statement("Allow", json!("*"), "old/*");
         statement["Condition"] = json!({ "StringLike": { "aws:Referer": "https://old/*" } });
         let generated = seal_policy(&[statement.clone()]);
-        let renamed = rename_bucket(&generated, &["old".to_owned()], "new").expect("a change");
+        let renamed = rename_bucket(&generated, |name| name == "old", "new").expect("a change");
         statement["Resource"] = json!(format!("{ARN_PREFIX}new/old/*"));
         assert_eq!(renamed, seal_policy(&[statement]));
-        assert_eq!(rename_bucket(&generated, &["ol".to_owned()], "new"), None);
+        assert_eq!(rename_bucket(&generated, |name| name == "ol", "new"), None);
     }
 
     #[test]

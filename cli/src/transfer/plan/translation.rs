@@ -77,8 +77,9 @@ fn rename_policy(bucket: &mut SourceBucket, mut lost: Vec<String>, copy: Option<
     let (BucketAddress::Global(name) | BucketAddress::Local(name)) = find_address(bucket, copy);
     let aliases = copy.map_or(&bucket.aliases, |copy| &copy.aliases);
     lost.retain(|former| *former != name && !aliases.contains(former));
+    let is_lost = |former: &str| lost.iter().any(|it| it == former);
     let renamed =
-        bucket.find_setting(POLICY).and_then(|it| policy::rename_bucket(it, &lost, &name));
+        bucket.find_setting(POLICY).and_then(|it| policy::rename_bucket(it, is_lost, &name));
     if renamed.is_some() {
         bucket.replace_setting(POLICY, renamed);
     }

@@ -161,8 +161,9 @@ impl<'a> BackupKeys<'a> {
             // the recorded number.
             Some(recorded) if self.has_prefix => self
                 .catalog
-                .lacks_lines(self.run, recorded)
-                .map_err(|error| format!("{error}, so objects may be missing"))?,
+                .compare_lines(self.run, recorded)
+                .map_err(|error| format!("{error}, so objects may be missing"))?
+                .is_lt(),
             Some(recorded) => self.listed < recorded,
         };
         if self.reader.damaged_lines > 0 || lacks_versions {

@@ -33,6 +33,8 @@ pub struct OpenDeletion {
     pub shown: BackupDeletion,
     /// The oldest run whose objects have mostly vanished since. That run must not expire.
     pub first_run: u64,
+    /// A few of the keys. Only their names tell the owner a rotation from an attack.
+    pub vanished_keys: Vec<String>,
 }
 
 /// The result of a search through all buckets.
@@ -71,15 +73,14 @@ pub fn ask_about_deletions(
     folder: &Folder,
     identity: &mut Identity,
     now: Timestamp,
-) -> Result<Vec<BackupDeletion>, BackupError> {
+) -> Result<Vec<OpenDeletion>, BackupError> {
     let mut kept = KeptRuns::read(folder)?;
     // The file of the present run does not have its end yet.
     kept.end_times.insert(identity.last_run, now);
-    let mut questions = Vec::new();
     // An unreadable catalog needs no report here: the same run has met and reported it before.
-    for OpenDeletion { shown, .. } in list_open_deletions(folder, identity, &kept)?.found {
+    let questions = list_open_deletions(folder, identity, &kept)?.found;
+    for OpenDeletion { shown, .. } in &questions {
         identity.consents.entry(shown.bucket.clone()).or_default().shown_run = shown.run;
-        questions.push(shown);
     }
     Ok(questions)
 }
@@ -124,7 +125,7 @@ fn survey_bucket(
         restore_run: loss.restore_run,
         dir: None,
     };
-    Ok(Some(OpenDeletion { shown, first_run: loss.first_run }))
+    Ok(Some(OpenDeletion { shown, first_run: loss.first_run, vanished_keys: loss.examples }))
 }
 
 /// Chooses the loss to ask about, because a bucket has one question at a time. The loss of

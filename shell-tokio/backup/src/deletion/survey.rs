@@ -15,7 +15,10 @@
 //! Each bucket has two surveys. One counts the current versions, and the other all versions, of
 //! which the purged ones have vanished.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use super::{
     lifecycle::StoredRules,
@@ -94,10 +97,22 @@ fn needs_answer(run: &Counts, next: &Counts, present: &Counts) -> bool {
     run.deleted * 2 > objects && !is_outgrown
 }
 
+/// A question names this many keys.
+const EXAMPLES_MAX: usize = 3;
+
+/// The keys whose latest missing content has vanished in one run.
+#[derive(Default)]
+struct VanishedKeys {
+    count: u64,
+    examples: Vec<String>,
+}
+
 /// A loss that needs the owner's answer.
 pub struct Loss {
     /// The number of keys that have lost a content since `first_run`.
     pub keys: u64,
+    /// A few of those keys, from the runs that have lost the most.
+    pub examples: Vec<String>,
     /// The last run that has noticed a vanished object.
     pub noticed_in_run: u64,
     /// The oldest run whose objects have mostly vanished since.
@@ -115,8 +130,7 @@ pub struct Survey {
     /// at its first run and subtracted after its last, so a running sum gives the counts of each
     /// run.
     steps: BTreeMap<u64, Counts>,
-    /// For each run, the number of keys whose latest missing content has vanished in that run.
-    keys_by_run: BTreeMap<u64, u64>,
+    keys_by_run: BTreeMap<u64, VanishedKeys>,
     /// The oldest run for which the catalog has a deleted version. The file of that run may be
     /// lost.
     oldest_run: Option<u64>,
@@ -161,7 +175,11 @@ impl Survey {
             }
         }
         if let Some(run) = latest_loss {
-            *self.keys_by_run.entry(run).or_default() += 1;
+            let keys = self.keys_by_run.entry(run).or_default();
+            keys.count += 1;
+            if keys.examples.len() < EXAMPLES_MAX {
+                keys.examples.push(entries[0].object.key.clone());
+            }
         }
     }
 
@@ -219,8 +237,12 @@ impl Survey {
         }
         let &(first_run, _) = affected.first()?;
         let &(restore_run, _) = affected.iter().max_by_key(|(_, missing)| *missing)?;
-        let keys = self.keys_by_run.range(first_run + 1..).map(|(_, keys)| keys).sum();
-        Some(Loss { keys, noticed_in_run, first_run, restore_run })
+        let mut lost = Vec::from_iter(self.keys_by_run.range(first_run + 1..).map(|(_, it)| it));
+        lost.sort_by_key(|keys| Reverse(keys.count));
+        let keys = lost.iter().map(|keys| keys.count).sum();
+        let examples = lost.iter().flat_map(|keys| &keys.examples).take(EXAMPLES_MAX);
+        let examples = examples.cloned().collect();
+        Some(Loss { keys, examples, noticed_in_run, first_run, restore_run })
     }
 }
 

@@ -40,7 +40,7 @@ fn later_format_is_refused() {
 }
 
 #[test]
-fn first_run_closes_only_a_folder_that_is_open_to_others() {
+fn each_run_closes_only_a_folder_that_is_open_to_others() {
     for (before, after) in [(0o755, 0o700), (0o777, 0o700), (0o750, 0o750), (0o2770, 0o2770)] {
         let bench = Bench::new();
         let set_mode = |mode| fs::set_permissions(&bench.dir, fs::Permissions::from_mode(mode));
@@ -53,7 +53,7 @@ fn first_run_closes_only_a_folder_that_is_open_to_others() {
 
         set_mode(0o755).unwrap();
         bench.back_up("a=1");
-        assert_eq!(read_mode(), 0o755, "the owner has opened it on purpose");
+        assert_eq!(read_mode(), 0o700);
     }
 }
 

@@ -71,13 +71,13 @@ fn rollback_ends_only_when_a_run_over_all_buckets_finds_nothing_missing() {
     let mut backup = ReportedBackup::roll_back();
     backup.run(OLD, |_| {});
     backup.reports.clear();
-    assert!(backup.run(OLD, |_| {}).rollback_advice.is_some());
+    assert!(backup.run(OLD, |_| {}).is_rolled_back);
     let selective = backup.run(NEW, |it| it.selection = vec!["files".to_owned()]);
-    assert!(selective.rollback_advice.is_some());
+    assert!(selective.is_rolled_back);
     let unlisted = backup.run(&format!("{NEW} unlistable="), |_| {});
     assert!(unlisted.summarize().concat().contains("--adopt"));
     // The last run has not counted the objects of the bucket that is now missing.
-    assert!(backup.run("", |it| it.buckets.clear()).rollback_advice.is_some());
+    assert!(backup.run("", |it| it.buckets.clear()).is_rolled_back);
 
     let report = backup.run(NEW, |_| {});
     assert_eq!(report.describe_failure(), None);
@@ -139,4 +139,60 @@ fn version_that_was_written_and_deleted_after_a_rollback_is_copied() {
         versions.sort();
         assert_eq!(versions, ["4", "5", "7"]);
     }
+}
+
+#[test]
+fn number_in_the_store_proves_a_rollback_only_below_an_acknowledged_one() {
+    let bench = Bench::new();
+    (0..3).for_each(|_| drop(bench.back_up("a=1")));
+    let mut folder = Folder::open_for_run(&bench.dir, "cluster", false).unwrap();
+    let judge = |folder: &Folder| {
+        [None, Some(1), Some(2), Some(3), Some(4)].map(|it| folder.judge_last_run(it))
+    };
+    use Verdict::*;
+    assert_eq!(judge(&folder), [Unknown, Unknown, Unknown, Unknown, SharedId]);
+    folder.record_acknowledgement("id".to_owned(), 2).unwrap();
+    assert_eq!(judge(&folder), [RolledBack, RolledBack, Sound, Sound, SharedId]);
+    drop(folder);
+    let adopted = Folder::open_for_run(&bench.dir, "other", true).unwrap();
+    assert_eq!((adopted.find_id(), adopted.judge_last_run(None)), (Some("id"), Unknown));
+}
+
+#[test]
+fn rollback_that_release_0_11_has_stored_goes_on() {
+    let mut backup = ReportedBackup::roll_back();
+    backup.run(OLD, |_| {});
+    let mut folder = Folder::open_for_run(&backup.bench.dir, "cluster", false).unwrap();
+    let identity = format::Identity { rolled_back: false, ..folder.identity.clone().unwrap() };
+    folder.update_identity(identity).unwrap();
+    drop(folder);
+    backup.reports.clear();
+    assert!(backup.run(OLD, |_| {}).is_rolled_back);
+}
+
+#[test]
+fn advice_names_the_last_run_before_the_rollback_and_only_keys_that_it_has() {
+    let mut backup = ReportedBackup::roll_back();
+    for _ in 0..2 {
+        let report = backup.run(OLD, |it| it.keys = Some(Vec::new()));
+        let command = report.recovery.unwrap().command;
+        assert!(command.ends_with("backup --at 3"), "{command}");
+    }
+}
+
+#[test]
+fn rollback_does_not_end_by_itself_after_a_run_that_could_not_ask_the_store() {
+    let mut bench = Bench::begin_short_backup(NEW);
+    let open = |bench: &Bench| Folder::open_for_run(&bench.dir, "cluster", false).unwrap();
+    open(&bench).record_acknowledgement("id".to_owned(), 1).unwrap();
+    // This run takes the missing objects for deleted.
+    bench.back_up_daily(OLD, 1);
+    open(&bench).record_rollback().unwrap();
+    let store = MemoryStore { listed: parse_objects(OLD), ..MemoryStore::default() };
+    for _ in 0..5 {
+        bench.day += 1;
+        let failure = bench.run_with(&store, bench.options()).describe_failure().unwrap();
+        assert!(failure.contains("restore run 1 too"), "{failure}");
+    }
+    assert_eq!(bench.read_state(1), parse_objects(NEW));
 }

@@ -128,10 +128,12 @@ fn new_backup_and_export_below_mnt_need_a_mounted_disk() {
         ("true", false),
         ("mount --bind /mnt/usb /mnt/usb", false),
         ("mount -t tmpfs none /mnt/usb", true),
-        ("mount -t tmpfs none /mnt && mkdir /mnt/usb && mount --bind /mnt /mnt", true),
+        ("mount -t tmpfs none /mnt && mkdir /mnt/usb", false),
+        (r#"mkdir -p "$0/disk/usb" && mount --bind "$0/disk" /mnt"#, true),
     ];
     let mut site = Site::start();
-    let system = tempfile::tempdir().expect("a folder");
+    // `/tmp` may be a tmpfs, which could not stand for a disk.
+    let system = tempfile::tempdir_in("/var/tmp").expect("a folder");
     fs::create_dir_all(system.path().join("mnt/usb")).expect("a mount point");
     // As in a container, `/mnt` is a bind mount. Only the command sees these mounts.
     let run_with_mounts = |mounts: &str, command: &Command| {

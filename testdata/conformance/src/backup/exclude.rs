@@ -60,3 +60,24 @@ fn pattern_matches_neither_a_part_of_an_id_nor_a_hidden_local_alias() {
         assert_eq!(report["objects"], objects, "{pattern}");
     }
 }
+
+#[test]
+fn pattern_that_fails_to_spare_its_folder_stops_only_a_command_that_overwrites() {
+    let site = Site::start();
+    let docs = site.create_bucket("docs");
+    docs.put("2025-tax/", b"");
+    docs.put("2025-tax/form", b"old");
+    let backup = site.path("backup");
+    site.run_ok(&["backup", &backup]);
+    docs.put("2025-tax/form", b"new");
+    let overwrite = ["restore", &backup, "--overwrite", "--yes", "--exclude"];
+    for (pattern, cure) in [("docs/2025-*/", "docs/2025-*/*"), ("docs/2025-tax", "docs/2025-tax/*")]
+    {
+        let advice = format!("write '{cure}'");
+        site.expect(&[&overwrite[..], &[pattern]].concat(), 2, &advice);
+        site.run_ok(&[&overwrite[..], &[cure]].concat());
+        assert_eq!(docs.get("2025-tax/form"), "new");
+        site.expect(&["backup", &site.path("other"), "--exclude", pattern], 0, &advice);
+    }
+    site.expect(&[&overwrite[..], &["*/", "--exclude", "logs/old"]].concat(), 0, "Copied 1 object");
+}

@@ -7,7 +7,7 @@ use super::{Site, continued::copy_folder};
 use crate::daemon::{ACCESS_KEY, BUCKET};
 
 /// Lets `change` work on the node's directory while the node is stopped.
-fn change_stopped_node(site: &mut Site, change: impl FnOnce(&Path)) {
+pub(super) fn change_stopped_node(site: &mut Site, change: impl FnOnce(&Path)) {
     assert!(site.daemon.terminate().success());
     change(site.daemon.dir());
     site.daemon.start_again();
@@ -41,9 +41,9 @@ fn runs_fail_after_a_rollback_until_the_objects_are_restored() {
     site.expect(&["backup", &backup], 1, "Check that its disk is mounted");
     fs::rename(&unplugged, &backup).unwrap();
     let run = ["backup", &backup, "--keep", "0", "--turns-over", BUCKET];
-    site.expect(&run, 1, &format!("`mews restore {backup}`"));
+    site.expect(&run, 1, &format!("`mews restore {backup} --at 2`"));
     site.expect(&run, 1, "left in place: 2 objects");
-    site.run_ok(&["restore", &backup, "--yes"]);
+    site.run_ok(&["restore", &backup, "--at", "2", "--yes"]);
     assert_eq!(["a", "new"].map(|key| site.bucket(BUCKET).get(key)), ["second"; 2]);
     site.expect(&run, 0, "The backup is complete: 4 objects");
 }

@@ -1,6 +1,7 @@
 //! `mews backup` and `mews restore`, between daemons and real folders.
 
 mod access;
+mod advice;
 mod continued;
 mod cost;
 mod damaged_row;
