@@ -29,6 +29,7 @@ mod planted;
 mod preload;
 pub(crate) mod proxy;
 mod restores;
+mod routine;
 mod run;
 mod seeds;
 mod story;

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{
-    checks::{self, Outcome, Violation},
+    checks::{self, Outcome, Property, Violation},
     commands::{Cue, Interference, to_strings},
     disk::{Disk, DiskFault},
     model::Model,
+    routine::SECRETS,
     run::Run,
     story::{Action, Event, Story, Twist},
     survey::{Content, read_run_file},
@@ -34,6 +35,8 @@ struct Circumstances {
     may_distrust_store: bool,
     /// The number of earlier damages.
     damages: usize,
+    /// The value of `--bucket`.
+    selection: Option<String>,
 }
 
 impl Story {
@@ -44,12 +47,15 @@ impl Story {
         let mut args = vec!["backup", &path];
         // The backup must remember these.
         if self.needs_options {
-            args.extend(["--keys", "--keep", &keep]);
+            args.extend(["--new", "--keys", "--keep", &keep]);
+        }
+        if !self.secrets.is_empty() {
+            args.extend(["--exclude", SECRETS]);
         }
         args.extend(self.needs_repair.then_some("--repair"));
         if self.needs_adoption {
             self.node.keep_unfinished_buckets();
-            self.model.forget_report();
+            self.model.forget_acknowledgement();
             args.push("--adopt");
         }
         to_strings(&args)
@@ -122,6 +128,43 @@ impl Story {
                 self.model.turning.push((bucket.clone(), store.cluster_id));
                 self.run_backup(&["--turns-over", bucket.main_alias()], &Interference::default())
             }
+            Twist::Selection | Twist::Erasure => self.run_selective_backup(twist == Twist::Erasure),
+        }
+    }
+
+    fn run_selective_backup(&mut self, erases: bool) -> Result<(), Violation> {
+        // The options that are to be remembered, and a repair, need a run of all buckets.
+        if self.needs_options || self.needs_repair || self.needs_adoption {
+            return self.run_backup(&[], &Interference::default());
+        }
+        let bucket = self.pick_bucket();
+        let mut options = vec!["--bucket", bucket.main_alias()];
+        if erases {
+            options.extend(["--keep", "0s"]);
+            let earlier = self.model.runs.iter().filter_map(|run| run.find_namesake(&bucket));
+            self.model.erasable = earlier.flat_map(|it| it.list_contents().cloned()).collect();
+        }
+        let result = self.run_backup(&options, &Interference::default());
+        self.model.erasable.clear();
+        result
+    }
+
+    /// Tells the models whether the store has recorded the number of this run.
+    fn note_acknowledgement(&mut self, outcome: &Outcome, known: &Circumstances) {
+        self.acknowledgements += 1;
+        self.model.perhaps_acknowledged = Some(self.acknowledgements);
+        if self.has_twin_disks() && self.shelf.may_be_rolled_back {
+            self.shelf.model.forget_acknowledgement();
+        }
+        let is_sure = !known.may_end_early
+            && (outcome.is_success() || !self.may_be_rolled_back)
+            && outcome.after.files.find_last_run() > outcome.before.files.find_last_run();
+        if is_sure {
+            self.model.acknowledged = Some(self.acknowledgements);
+        }
+        if outcome.is_success() {
+            self.may_be_rolled_back = false;
+            self.model.recovery = None;
         }
     }
 
@@ -135,6 +178,11 @@ impl Story {
             may_end_early: interference.kills || interference.disk_fault.is_some(),
             may_distrust_store: self.has_unconfirmed_loss || self.may_be_rolled_back,
             damages: self.damages.len(),
+            selection: options
+                .iter()
+                .skip_while(|it| **it != "--bucket")
+                .nth(1)
+                .map(|it| (*it).to_owned()),
         };
         let outcome = self.run_mews(args, interference);
         self.events.insert(Event::BackupExit(outcome.code));
@@ -149,10 +197,8 @@ impl Story {
         }
         self.check_run(&outcome, &circumstances)?;
         self.read_promises(&outcome);
-        if outcome.is_success() {
-            self.model.acknowledged = self.node.find_last_success(&self.format_backup_path());
-            self.may_be_rolled_back = false;
-        }
+        self.check_exclusion(&outcome)?;
+        self.note_acknowledgement(&outcome, &circumstances);
         let has_trouble = circumstances.may_end_early
             || circumstances.may_distrust_store
             || outcome.was_in_doubt
@@ -166,6 +212,7 @@ impl Story {
     /// The owner exports into the folder of the backup, which would save a full copy. If that is
     /// refused, a new folder gets the export, and is the backup from then on.
     pub fn run_export(&mut self) -> Result<(), Violation> {
+        self.delete_secrets();
         let mut outcome = self.run_mewsd_export();
         if outcome.after.files.find_last_run() == outcome.before.files.find_last_run() {
             self.check_expiry(&outcome)?;
@@ -173,6 +220,7 @@ impl Story {
             self.disk = Disk::create();
             self.model = Model::default();
             self.damages.clear();
+            self.may_be_rolled_back = false;
             (self.needs_options, self.needs_repair, self.needs_adoption) = (true, false, false);
             outcome = self.run_mewsd_export();
         }
@@ -208,6 +256,13 @@ impl Story {
         }
         let record = read_run_file(&self.disk.locate_backup(), run.number).unwrap_or_default();
         self.date_run(&mut run, &record);
+        if record["afterLoss"] == true && !known.may_distrust_store {
+            let text = "the run reports a loss or a rollback that has not happened".to_owned();
+            return Err(Violation { property: Property::AsksOnlyAboutAccidents, text });
+        }
+        if let Some(selected) = &known.selection {
+            run.buckets.retain(|bucket| bucket.name.aliases.contains(selected));
+        }
         let is_interrupted = has_ended_early && run.ended.is_none();
         let previous = self.model.runs.last();
         if let Some(previous) = previous.filter(|_| has_ended_early) {
@@ -224,7 +279,7 @@ impl Story {
             self.inherit_from_last_run(&mut run, outcome, &record);
         }
         if run.is_conclusive {
-            self.model.hold_vanished(after);
+            self.model.hold_vanished(after, known.selection.as_ref());
             self.model.end_turnovers(before);
         }
         self.check_expiry(outcome)?;
@@ -234,6 +289,9 @@ impl Story {
         }
         if is_recorded {
             self.add_run(run, outcome);
+            if known.selection.is_some() {
+                self.model.inherit_unselected_buckets();
+            }
         }
         Ok(())
     }
@@ -275,11 +333,19 @@ impl Story {
         self.model.add_run(run, self.hour);
     }
 
-    /// Finds the commands `mews restore DIR --bucket NAME --at RUN` that a run has printed.
+    /// Finds the commands `mews restore DIR --bucket NAME --at RUN` that a run has printed, and the
+    /// one after a rollback.
     fn read_promises(&mut self, outcome: &Outcome) {
         let start = format!("mews restore {} ", self.format_backup_path());
         self.model.questions.clear();
         for (_, rest) in outcome.output.lines().filter_map(|line| line.split_once(&start)) {
+            if let Some((options, _)) = rest.split_once('`') {
+                if outcome.output.contains("rolled back to") {
+                    let options = options.split_whitespace().map(str::to_owned);
+                    self.model.recovery.get_or_insert_with(|| options.collect());
+                }
+                continue;
+            }
             let options: Vec<_> = rest.split_whitespace().collect();
             let find_value = |name| options.iter().skip_while(|it| **it != name).nth(1);
             if let Some((folder, run)) = find_value("--bucket").zip(find_value("--at")) {

@@ -69,6 +69,25 @@ define_chapters! {
     ROLLED_BACK_TURNOVER =
         [BackUpWith(Twist::Turnover), Act(SaveImage), Act(Encrypt), BackUp, Act(RollBack), BackUp],
         NEXT_NIGHT, [Act(EndDoubt), BackUp];
+    ROLLED_BACK_BEFORE_FIRST_RUN =
+        [Act(SaveImage), Act(Upload), BackUp, Act(RollBack), BackUp], NEXT_NIGHT,
+        [RecoverAsPrinted, BackUp];
+
+    // The owner has two disks, or backs up only a part.
+    ROTATING_DISKS =
+        [BackUp, Act(SwapDisks), BackUp, Act(SaveImage), Act(SwapDisks), Act(Upload), BackUp],
+        [Act(RollBack), Act(SwapDisks), BackUp, Act(SwapDisks), BackUp], NEXT_NIGHT,
+        [RecoverAsPrinted];
+    SEEDED_DISK =
+        [BackUp, Act(SeedShelf), BackUp, Act(SwapDisks), BackUp, Act(SaveImage), Act(Upload), BackUp],
+        [Act(RollBack), Act(SwapDisks), BackUp, Act(SwapDisks), BackUp], NEXT_NIGHT;
+    EXCLUDED_SECRET =
+        [Act(Exclude), BackUp, Act(Empty), BackUp, Act(PassDay), BackUpWith(Twist::Agreement)];
+    SELECTED_BUCKET =
+        [BackUp, Act(Empty), BackUpWith(Twist::Selection)], NEXT_NIGHT, [RestoreAsPrinted];
+    ERASED_OBJECT =
+        [BackUp, Act(Delete), Act(TurnAway), Act(Delete), BackUp, BackUpWith(Twist::Erasure)],
+        [BackUp, Verify];
 
     // A run meets clients, a kill or a full disk.
     RENAMED_OBJECT = [BackUpDuring(&[RenameObject])];

@@ -8,10 +8,12 @@
 //!   renamed or lost one.
 //! * **D.** After another exit code, all objects but the bad ones have arrived, and no older
 //!   version has become current.
-//! * **E.** A run with a sound store and disk exits with 0. Ordinary use raises no question.
+//! * **E.** A run with a sound store and disk exits with 0. Ordinary use raises no question, and
+//!   no run reports a rollback that has not happened.
 //! * **F.** Until the owner agrees, the restore command of a question brings back the missing
 //!   objects of its run. If the bucket is public, has other contents or belongs to another key by
-//!   then, the same command with `--to` does.
+//!   then, the same command with `--to` does. So does the command after a rollback, even days
+//!   later.
 //! * **G.** A restore as of a time writes no content from after that time. With `--overwrite` and
 //!   exit code 0, it also leaves none in the keys of its run.
 
@@ -101,7 +103,9 @@ pub fn check_last_copies(
             "the store was rolled back, and nobody has deleted it"
         } else if outcome.after.store.has_content(content) {
             "the store has lost it, and nobody has deleted it"
-        } else if due_hour.is_none_or(|due| due < model.last_hours[content]) {
+        } else if due_hour.is_none_or(|due| due < model.last_hours[content])
+            && !model.erasable.contains(content)
+        {
             "its time has not passed"
         } else if promised.any(|it| it == content) {
             property = Property::PrintedCommandWorks;

@@ -47,7 +47,7 @@ pub struct Promise {
 }
 
 /// The obligations of one backup folder.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Model {
     pub runs: Vec<Run>,
     /// The former names of buckets that the owner has renamed during an unfinished restore.
@@ -60,8 +60,14 @@ pub struct Model {
     agreed: BTreeSet<Content>,
     /// The contents that a rollback has taken from the store, if the backup can notice it.
     pub rolled_back: BTreeSet<Content>,
-    /// The store's `lastSuccess` after the last successful run.
-    pub acknowledged: Option<String>,
+    /// The story's count of acknowledged runs after the last one in this folder: the last that is
+    /// sure to be acknowledged, and the last that may be.
+    pub acknowledged: Option<u64>,
+    pub perhaps_acknowledged: Option<u64>,
+    /// The options of the restore that the first run after a rollback has printed.
+    pub recovery: Option<Vec<String>>,
+    /// The contents that the present run may erase before their time.
+    pub erasable: BTreeSet<Content>,
     pub promises: Vec<Promise>,
     /// The buckets that the last run has asked about, as it has named them.
     pub questions: Vec<String>,
@@ -95,10 +101,14 @@ impl Model {
     /// run since may have added to the bucket.
     ///
     /// A run may have seen a few more objects than its items. So "most" has a margin: three
-    /// quarters, and one more than the ten that the manual names for overwriting.
-    pub fn hold_vanished(&mut self, store: &Store) {
+    /// quarters, and one more than the ten that the manual names for overwriting. A run with a
+    /// `selection` sees only the bucket with that alias.
+    pub fn hold_vanished(&mut self, store: &Store, selection: Option<&String>) {
         let Some(last) = self.runs.iter().rposition(|run| run.is_conclusive) else { return };
         for bucket in &self.runs[last].buckets {
+            if selection.is_some_and(|alias| !bucket.name.aliases.contains(alias)) {
+                continue;
+            }
             let since = self.runs[last..].iter().filter(|run| run.ended.is_some());
             let since = since.filter_map(|run| run.find_namesake(&bucket.name));
             let all: BTreeSet<_> = since.flat_map(RunBucket::list_contents).collect();
@@ -128,23 +138,25 @@ impl Model {
         });
     }
 
-    /// The store has gone back to a state whose report has the time `last_success`.
-    pub fn hold_rolled_back(&mut self, last_success: Option<&str>, store: &Store) {
-        let times = last_success.zip(self.acknowledged.as_deref());
+    /// The store has gone back to a state with so many acknowledged runs. Returns whether the
+    /// backup may take that for a rollback.
+    pub fn hold_rolled_back(&mut self, acknowledgements: u64, store: &Store) -> bool {
         if let Some(run) = self.runs.last()
-            && times.is_some_and(|(reported, acknowledged)| reported < acknowledged)
+            && self.acknowledged > Some(acknowledgements)
         {
             let items = run.buckets.iter().flat_map(|it| &it.items).filter(|it| it.is_copied);
             let lacking = items.filter(|item| !store.has_content(&item.content));
             self.rolled_back.extend(lacking.map(|item| item.content.clone()));
         }
+        self.perhaps_acknowledged > Some(acknowledgements)
     }
 
-    /// Ends the obligations after a rollback, which the backup cannot notice without the time of a
-    /// report.
-    pub fn forget_report(&mut self) {
+    /// Ends the obligations after a rollback, which the backup cannot notice without an
+    /// acknowledged run.
+    pub fn forget_acknowledgement(&mut self) {
         self.acknowledged = None;
         self.rolled_back.clear();
+        self.recovery = None;
     }
 
     /// A content that is back may be deleted like any other.
@@ -184,6 +196,19 @@ impl Model {
             }
         }
         self.runs.push(run);
+    }
+
+    /// Gives the last run, which had `--bucket`, the other buckets of the run before.
+    pub fn inherit_unselected_buckets(&mut self) {
+        let [.., previous, run] = &mut self.runs[..] else { return };
+        let is_left_out = |it: &&RunBucket| run.find_namesake(&it.name).is_none();
+        let mut others: Vec<_> = previous.buckets.iter().filter(is_left_out).cloned().collect();
+        run.inherit_vanished_buckets(previous);
+        // A restore skips the former name of a renamed bucket.
+        others.retain(|other| run.buckets.iter().all(|it| it.name.id != other.name.id));
+        run.is_conclusive &= previous.is_conclusive;
+        run.has_marks |= others.iter().any(|it| it.is_marked);
+        run.buckets.extend(others);
     }
 
     /// Records the printed command with these `options`, which restores a `folder` as of a `run`.

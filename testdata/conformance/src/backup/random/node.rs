@@ -223,10 +223,6 @@ impl Node {
         self.list_reports().into_iter().find(is_named)
     }
 
-    pub fn find_last_success(&self, path: &str) -> Option<String> {
-        self.find_report(path)?["lastSuccess"].as_str().map(str::to_owned)
-    }
-
     /// The stranger creates a bucket through S3. A store that lacks the key gets it.
     pub fn create_strangers_bucket(&self, bucket: &str) {
         if !self.accepts_signature(Reader::Stranger) {

@@ -267,6 +267,7 @@ impl Story {
         copy_folder("-a", &self.node.site.daemon.dir().join("."), image.path());
         self.node.start_again();
         self.image = Some(image);
+        self.acknowledgements_in_image = self.acknowledgements;
     }
 
     /// Returns false if there is no backup yet.
@@ -277,8 +278,6 @@ impl Story {
         let disk = Disk::create();
         copy_folder("-r", &self.disk.locate_backup(), &disk.locate_backup());
         self.disk = disk;
-        // The path is part of the report's name, so the store has no report of the copy.
-        self.model.forget_report();
         true
     }
 
@@ -286,7 +285,6 @@ impl Story {
     pub fn forget_report(&mut self) -> bool {
         let Some(report) = self.node.find_report(&self.format_backup_path()) else { return false };
         self.node.run_command(&["backup", "forget", report["name"].as_str().expect("a name")]);
-        self.model.forget_report();
         true
     }
 

@@ -133,6 +133,11 @@ fn planted_expiry_of_last_copies_is_found() {
     assert_found(Fault::ExpiresUnasked, &chapters::EMPTIED_BUCKET, Property::KeepsLastCopies);
     assert_found(Fault::TrustsClock, &chapters::WRONG_CLOCK, Property::KeepsLastCopies);
     assert_found(Fault::FollowsRollback, &chapters::ROLLED_BACK_STORE, Property::KeepsLastCopies);
+    for chapter in
+        [chapters::ROLLED_BACK_BEFORE_FIRST_RUN, chapters::ROTATING_DISKS, chapters::SEEDED_DISK]
+    {
+        assert_found(Fault::FollowsRollback, &chapter, Property::KeepsLastCopies);
+    }
 }
 
 #[test]

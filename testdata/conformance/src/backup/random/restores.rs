@@ -8,7 +8,7 @@ use super::{
     owner::PREFIXES,
     run::{Item, Run, RunBucket},
     story::{Event, Part, Scope, Story},
-    survey::{Store, locate_run_file, read_run_file},
+    survey::{Content, Store, locate_run_file, read_run_file},
 };
 
 /// A restore changes the store about so often: for one bucket, and for all of them.
@@ -270,6 +270,31 @@ impl Story {
             return Err(Violation { property: Property::PrintedCommandWorks, text });
         }
         self.events.insert(Event::PrintedRestore);
+        Ok(())
+    }
+
+    /// F. The command must name a run with all that the rollback has taken, and restore that run.
+    pub fn run_printed_recovery(&mut self) -> Result<(), Violation> {
+        self.model.release_restored(&self.node.survey_store());
+        let Some(options) = self.model.recovery.clone() else { return Ok(()) };
+        let number = options.iter().skip_while(|it| *it != "--at").nth(1);
+        let run = self.model.runs.iter().find(|run| Some(&run.number.to_string()) == number);
+        let is_in_run = |content: &&Content| {
+            run.iter()
+                .flat_map(|run| &run.buckets)
+                .any(|it| it.list_contents().any(|it| it == *content))
+        };
+        let lacking = self.model.rolled_back.iter().filter(|it| !is_in_run(it)).count();
+        if lacking > 0 {
+            let text =
+                format!("`{}` names a run without {lacking} lost objects", options.join(" "));
+            return Err(Violation { property: Property::PrintedCommandWorks, text });
+        }
+        let Some(run) = run.and_then(|run| self.find_kept_part(run)) else { return Ok(()) };
+        let request = Request { options, ..self.request_run(Some(run), &[]) };
+        self.try_restore(&request, &Interference::default())?;
+        self.node.keep_unfinished_buckets();
+        self.events.insert(Event::PrintedRecovery);
         Ok(())
     }
 

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use super::{
     Dice,
     access::Mandate,
-    chapters::{CHAPTERS, Chapter, EMPTIED_BUCKET, FULL_DISK, KILLED_RUN, LONG_JUMP, SHORT_JUMP},
+    chapters::{
+        self, CHAPTERS, Chapter, EMPTIED_BUCKET, FULL_DISK, KILLED_RUN, LONG_JUMP, SHORT_JUMP,
+    },
+    commands::{Cue, Interference, to_strings},
     story::{
         Action::*,
         BUCKETS, Event, Scope,
@@ -41,6 +44,9 @@ const SURPRISES: &[Step] = &[
     Act(Purge),
     Act(ReuseName),
     Act(CopyFolder),
+    Act(SwapDisks),
+    Act(Exclude),
+    BackUpWith(Twist::Selection),
     KILLED_RUN,
     KILLED_RUN,
     FULL_DISK,
@@ -100,6 +106,7 @@ fn list_expected_events() -> BTreeSet<Event> {
         Event::FullDisk,
         Event::RefusedExport,
         Event::PrintedRestore,
+        Event::PrintedRecovery,
         Event::Access(Mandate::NewStore),
         Event::Access(Mandate::Consent),
     ]);
@@ -136,6 +143,47 @@ fn each_chapter_holds_by_itself() {
 fn backup_and_restore_hold_against_an_owner_and_a_world() {
     let seeds = read_seeds("BACKUP_SEEDS").unwrap_or(0..STORIES_PER_ROUND as u64);
     play_all(&Vec::from_iter(seeds), |seed| drop(play_seed(*seed)));
+}
+
+#[test]
+#[ignore = "left to .ci/run"]
+fn routine_of_an_owner_holds() {
+    let routine = [
+        chapters::ROLLED_BACK_BEFORE_FIRST_RUN,
+        chapters::ROTATING_DISKS,
+        chapters::EXCLUDED_SECRET,
+        chapters::ERASED_OBJECT,
+    ];
+    play_all(&routine, |chapter| {
+        play_steps(chapter.name, &mut Story::begin(1, None), &chapter.list_steps());
+    });
+}
+
+/// The story's own checks cannot tell which run an age means, so this one is written out.
+#[test]
+#[ignore = "left to .ci/run"]
+fn restore_with_an_age_is_not_repeated_with_a_later_run() {
+    let story = &mut Story::begin(1, None);
+    let bucket = story.pick_bucket();
+    let list_contents = |story: &Story| {
+        Vec::from_iter(story.node.read_objects(&bucket).into_values().map(|it| it.content))
+    };
+    let originals = list_contents(story);
+    play_steps("attack", story, &[BackUp, Act(Encrypt), Act(PassDay), BackUp, Act(PassDay)]);
+    let path = story.format_backup_path();
+    let restore = |story: &mut Story, at: &str, interference: Interference<'_>| {
+        let args = ["restore", &path, "--at", at, "--overwrite", "--objects-only", "--yes"];
+        story.run_mews(to_strings(&args), &interference)
+    };
+    for _ in 0..2 {
+        let kill = Interference { cues: vec![Cue::Upload(3)], kills: true, ..<_>::default() };
+        assert_eq!(restore(story, "2d", kill).code, None);
+    }
+    story.pass_day();
+    let refused = restore(story, "2d", Interference::default());
+    assert!(refused.code == Some(1) && refused.output.contains(&format!("{path} --at 1 ")));
+    assert!(restore(story, "1", Interference::default()).is_success());
+    assert_eq!(list_contents(story), originals);
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! A story: the steps of an owner, a world and the commands, and the state that they share.
 
-use std::{collections::BTreeSet, thread};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    thread,
+};
 
 use tempfile::TempDir;
 
@@ -14,6 +17,8 @@ use super::{
     model::{History, Model},
     node::Node,
     planted::Fault,
+    routine::Shelf,
+    survey::Content,
     world::Damage,
 };
 
@@ -48,6 +53,14 @@ pub enum Action {
     SaveImage,
     /// Moves the backup to another disk and path, with `cp -r`.
     CopyFolder,
+    /// Takes the disk to the shelf, and mounts the other one at its place.
+    SwapDisks,
+    /// Makes the disk on the shelf a copy of the mounted one, with `rsync`.
+    SeedShelf,
+    /// Uploads a secret, which the nightly command leaves out from now on, with `--exclude`.
+    Exclude,
+    /// Moves the focus to the next bucket.
+    TurnAway,
     /// `mews backup forget`.
     ForgetReport,
     /// Corrects the clock, deletes the lost objects, gives up unfinished restores, and accepts a
@@ -117,6 +130,10 @@ pub enum Twist {
     Agreement,
     /// `--turns-over`.
     Turnover,
+    /// `--bucket` for the bucket in focus.
+    Selection,
+    /// The same with `--keep 0s`, to erase its deleted objects.
+    Erasure,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,6 +149,8 @@ pub enum Step {
     KillRestore(Scope),
     /// A command that a run has printed with its question.
     RestoreAsPrinted,
+    /// The command that the first run after a rollback has printed.
+    RecoverAsPrinted,
     RestoreEachRun,
 }
 
@@ -147,6 +166,8 @@ pub enum Event {
     RefusedExport,
     /// A printed command has brought back what it should.
     PrintedRestore,
+    /// The command after a rollback has brought back what it should.
+    PrintedRecovery,
     /// A restore has given somebody access.
     Access(Mandate),
     /// A backup or a restore has ended with this exit code, or was killed.
@@ -178,6 +199,12 @@ pub struct Story {
     _clock_dir: TempDir,
     /// A copy of the node's directory.
     pub image: Option<TempDir>,
+    /// The number of acknowledged runs, on any disk: so far, and when the image was saved.
+    pub acknowledgements: u64,
+    pub acknowledgements_in_image: u64,
+    pub shelf: Shelf,
+    /// The objects that the nightly command excludes.
+    pub secrets: BTreeMap<String, Content>,
     pub dice: Dice,
     pub model: Model,
     pub history: History,
@@ -220,6 +247,10 @@ impl Story {
             disk: Disk::create(),
             _clock_dir: clock_dir,
             image: None,
+            acknowledgements: 0,
+            acknowledgements_in_image: 0,
+            shelf: Shelf::default(),
+            secrets: BTreeMap::new(),
             dice: Dice(seed),
             model: Model::default(),
             history: History::default(),
@@ -268,6 +299,7 @@ impl Story {
             Step::Restore(scope) => self.run_restore(scope),
             Step::KillRestore(scope) => self.run_killed_restore(scope),
             Step::RestoreAsPrinted => self.run_printed_restore(),
+            Step::RecoverAsPrinted => self.run_printed_recovery(),
             Step::RestoreEachRun => self.run_restore_of_each_run(),
         }
     }
@@ -291,6 +323,10 @@ impl Story {
             Action::NoteTime => self.note_time(),
             Action::SaveImage => self.save_image(),
             Action::CopyFolder => return self.copy_backup(),
+            Action::SwapDisks => self.swap_disks(),
+            Action::SeedShelf => return self.seed_shelf(),
+            Action::Exclude => self.exclude_secret(),
+            Action::TurnAway => self.focus += 1,
             Action::ForgetReport => return self.forget_report(),
             Action::EndDoubt => self.end_doubt(),
             Action::Encrypt => self.encrypt_bucket(),

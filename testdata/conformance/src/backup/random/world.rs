@@ -23,6 +23,7 @@ pub const ONE_DAY_RULE: &str = "<LifecycleConfiguration><Rule><Filter/><Status>E
 const DAMAGE_OFFSET: usize = 30;
 
 /// A file of the backup with a flipped bit.
+#[derive(Clone)]
 pub struct Damage {
     pub part: Part,
     /// Relative to the backup.
@@ -107,7 +108,8 @@ impl Story {
         self.node.wait_for_doubt("data-loss");
         self.has_unconfirmed_loss = true;
         // The store's own report of a loss takes the place of the backup's suspicion.
-        self.model.forget_report();
+        self.model.forget_acknowledgement();
+        self.shelf.model.forget_acknowledgement();
     }
 
     pub fn lose_store(&mut self) {
@@ -118,6 +120,8 @@ impl Story {
         self.has_lost_object = false;
         self.may_be_rolled_back = false;
         self.needs_adoption = true;
+        self.shelf.may_be_rolled_back = false;
+        self.shelf.needs_adoption = true;
         self.image = None;
     }
 
@@ -132,9 +136,11 @@ impl Story {
         self.node.start_again();
         self.correct_clock();
         self.has_unconfirmed_loss = false;
-        self.may_be_rolled_back = true;
-        let last_success = self.node.find_last_success(&self.format_backup_path());
-        self.model.hold_rolled_back(last_success.as_deref(), &self.node.survey_store());
+        let store = self.node.survey_store();
+        self.may_be_rolled_back |=
+            self.model.hold_rolled_back(self.acknowledgements_in_image, &store);
+        self.shelf.may_be_rolled_back |=
+            self.shelf.model.hold_rolled_back(self.acknowledgements_in_image, &store);
         true
     }
 
@@ -169,9 +175,9 @@ impl Story {
         self.damages.push(Damage { part, path, bytes: identify_content(&bytes), victim });
         self.needs_repair = true;
         if part == Part::Identity {
-            // The copy of this file in the last run was written before that run's report, so the
-            // repaired file cannot reveal a rollback.
-            self.model.forget_report();
+            // The copy of this file in the last run was written before the store acknowledged that
+            // run, so the repaired file may not reveal a rollback.
+            self.model.forget_acknowledgement();
         }
         true
     }
