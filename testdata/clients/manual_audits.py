@@ -8,7 +8,7 @@ from manual_machine import Network, Page
 BLOCKS = {
     "alerts.md": ["journalctl"],
     "access.md": ["key delete ann", "admin.token", "node ban"],
-    "undo.md": ["list-object-versions", "undo off", "--keep 30d"],
+    "undo.md": ["list-object-versions", "undo off", "undo 4d"],
 }
 CONTENTS = "the applicant's career"
 

@@ -69,7 +69,7 @@ def follow_backup_example(folder, programs):
         assert home.read("garden.jpg") == garden
 
         home.run(f"rm garden.jpg; {AWS} cp snow.jpg s3://photos/2026/garden.jpg")
-        home.run(page.take("--overwrite --objects-only").replace("--at 2d", "--at 0s --yes"))
+        home.run(page.take("--overwrite --objects-only").replace("--at 12", "--at 2 --yes"))
         assert home.read("garden.jpg") == garden
 
         def take_table_command(part):
@@ -77,7 +77,7 @@ def follow_backup_example(folder, programs):
             return command.replace("DIR", "/mnt/usb/mews") + " --yes"
 
         home.run("mews bucket delete photos --force --yes")
-        home.run(take_table_command("--allow-access").replace("2d", "0s"))
+        home.run(take_table_command("--allow-access").replace("12", "2"))
         backed_up = {*PHOTOS, "2026/snow.jpg"} - {"2026/cat.jpg"}
         assert_stored(home, backed_up)
 
