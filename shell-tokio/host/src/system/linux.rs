@@ -35,11 +35,12 @@ pub const KEEP_ACCESS_TIME: OFlags = OFlags::NOATIME;
 /// Its `f_type`, from statfs(2).
 const FUSE: i128 = 0x6573_5546;
 
-/// The `f_type` of ext4 and of XFS.
-const IN_PLACE_FILE_SYSTEMS: [i128; 2] = [0xef53, 0x5846_5342];
+/// Its `f_type`. No other file system is known to overwrite in place: XFS copies the blocks that a
+/// file shares with a clone, as after `cp`.
+const EXT4: i128 = 0xef53;
 
 pub fn find_overwrite(path: &Path) -> io::Result<Overwrite> {
-    let is_in_place = IN_PLACE_FILE_SYSTEMS.contains(&rustix::fs::statfs(path)?.f_type.into());
+    let is_in_place = i128::from(rustix::fs::statfs(path)?.f_type) == EXT4;
     Ok(if is_in_place { Overwrite::InPlace } else { Overwrite::MayCopy })
 }
 
