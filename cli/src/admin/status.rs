@@ -51,22 +51,27 @@ pub(super) fn show_summary(
         let state = describe_state_and_use(node);
         [label_node(&names, node), state, format_zone(node), format_free_space(node)]
     });
+    let is_paused = status.undo.as_ref().is_some_and(|undo| undo.pause.is_some());
     let removed = nodes.iter().filter(|it| it.is_up && it.may_be_switched_off == Some(true));
-    let page = Page::new()
-        .table(["node", "state", "zone", "free"], rows)
-        .blank_line()
-        .append(show_last_backup(&status.backups))
-        .lines(super::undo::describe_reach(status))
-        .lines(super::undo::describe_pause(status))
-        .lines(deleted_data)
-        .lines(removed.map(|node| {
-            advise_switching_off(status, node, &label_node(&names, node))
-                + advise_wiping(status, node)
-        }))
-        .lines(describe_upgrade(status, &names))
-        .lines(describe_unoptimised_nodes(status))
-        .lines(describe_silences(status))
-        .lines(describe_accepted(status));
+    let page =
+        Page::new()
+            .table(["node", "state", "zone", "free"], rows)
+            .blank_line()
+            .append(show_last_backup(&status.backups))
+            .lines(super::undo::describe_reach(status))
+            .lines(super::undo::describe_pause(status))
+            .lines(is_paused.then_some(
+                "A shorter `mews settings undo` ends that pause; check `mews lost` first.",
+            ))
+            .lines(deleted_data)
+            .lines(removed.map(|node| {
+                advise_switching_off(status, node, &label_node(&names, node))
+                    + advise_wiping(status, node)
+            }))
+            .lines(describe_upgrade(status, &names))
+            .lines(describe_unoptimised_nodes(status))
+            .lines(describe_silences(status))
+            .lines(describe_accepted(status));
     group_causes(status, &nodes, &names).into_iter().fold(page, |page, group| {
         let RemedyResp { summary, step, .. } = group.first.remedy;
         let page = page.blank_line().warning(summary).line(format!("  {step}"));

@@ -155,9 +155,11 @@ pub(super) async fn purge_blocks(
     request: PurgeRequest,
 ) -> Result<api::LocalPurgeBlocksResponse, AdminError> {
     let blocks = check_lost(cx, request).await?;
-    let Purge { objects, uploads, references, unknown, more, unneeded, .. } =
+    let Purge { objects, uploads, references, unknown, more, unneeded, locked, .. } =
         purge::purge_blocks(cx, &blocks).await?;
-    inspect::give_up(cx, &unneeded).await?;
+    // A block of a locked version would otherwise pause the expiry of all buckets until the lock
+    // ends.
+    inspect::give_up(cx, &[&unneeded[..], &locked].concat()).await?;
     Ok(api::LocalPurgeBlocksResponse {
         blocks_purged: unneeded.len(),
         block_refs_purged: references,

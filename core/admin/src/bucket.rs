@@ -14,6 +14,7 @@ use mews_cluster::{
     view::View,
 };
 use mews_domain as domain;
+use mews_domain::bucket::find::RowSource;
 use mews_domain::{
     bucket::{
         self, alias,
@@ -105,14 +106,14 @@ pub(super) async fn list(
 ) -> Result<Vec<api::ListBucketsResponseItem>, AdminError> {
     let mut items = BTreeMap::new();
     let mut ways = BucketWays::default();
-    bucket::visit_all(cx, &mut |id, bucket| {
+    bucket::visit_all(cx, RowSource::for_reader(cx.view()), &mut |id, bucket| {
         if page.admit_next(&id.to_string()) {
             items.insert(id, summarize_bucket(cx.view(), id, &bucket));
             ways.add_bucket(cx.view(), id, &bucket);
         }
     })
     .await?;
-    key::visit_all(cx, &mut |key_id, key| {
+    key::visit_all(cx, RowSource::for_reader(cx.view()), &mut |key_id, key| {
         ways.note_key(&key_id, &key);
         for (name, alias) in &key.aliases {
             let Some(item) = alias.value.and_then(|id| items.get_mut(&id)) else { continue };
@@ -144,7 +145,7 @@ pub(super) async fn list_info(
     mut page: Pagination,
 ) -> Result<Vec<api::GetBucketInfoResponse>, AdminError> {
     let mut buckets = Vec::new();
-    bucket::visit_all(cx, &mut |id, bucket| {
+    bucket::visit_all(cx, RowSource::for_reader(cx.view()), &mut |id, bucket| {
         if page.admit_next(&id.to_string()) {
             buckets.push((id, bucket));
         }
@@ -186,7 +187,7 @@ async fn find_access(
         found.insert(*id, BucketAccess::default());
         ways.add_bucket(cx.view(), *id, bucket);
     }
-    key::visit_all(cx, &mut |key_id, key| {
+    key::visit_all(cx, RowSource::for_reader(cx.view()), &mut |key_id, key| {
         ways.note_key(&key_id, &key);
         for id in key::list_buckets(&key) {
             if let Some(access) = found.get_mut(&id) {
@@ -239,6 +240,7 @@ pub(super) async fn get(
 ) -> Result<api::GetBucketInfoResponse, AdminError> {
     let id = match query.one_of(&["id", "globalAlias", "search"])? {
         ("id", id) => row::parse_bucket_id(id)?,
+        (_, name) if let Some(id) = bucket::resolve_own_alias(cx, name).await? => id,
         ("globalAlias", name) => bucket::resolve_alias(cx, name).await?,
         (_, text) => bucket::find(cx, text).await?,
     };
@@ -250,7 +252,7 @@ pub(super) async fn read_info(
     cx: &Cx,
     id: BucketId,
 ) -> Result<api::GetBucketInfoResponse, AdminError> {
-    let bucket = bucket::get(cx, id).await?;
+    let bucket = bucket::get_for_reader(cx, id).await?;
     let access = find_access(cx, &[(id, bucket.clone())]).await?.remove(&id).unwrap_or_default();
     let usage = read_usage(cx, id, &bucket).await?;
     let open = count_open_uploads(cx, id, &bucket, usage).await?;

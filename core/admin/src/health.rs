@@ -19,6 +19,8 @@ use mews_cluster::{
     view::Consistency,
 };
 
+pub(super) use probe::answer_probe;
+#[cfg(test)]
 pub(super) use probe::health_line;
 
 /// Whether the status claims that every object has all its copies, and can be read at every node.

@@ -10,6 +10,7 @@ use mews_admin_api::{
 use mews_base::{date, id::BucketId, time::Timestamp};
 use mews_cluster::{flow, node::turnover::QuotaHolder, task::Cx};
 use mews_daemon::identity::KeyPair;
+use mews_domain::bucket::find::RowSource;
 use mews_domain::{
     bucket,
     key::{self, KeySettings},
@@ -56,7 +57,7 @@ pub(super) async fn list(
 ) -> Result<Vec<api::ListKeysResponseItem>, AdminError> {
     let now = cx.expiry_time().date();
     let mut items = Vec::new();
-    key::visit_all(cx, &mut |id, key| {
+    key::visit_all(cx, RowSource::for_reader(cx.view()), &mut |id, key| {
         if page.admit_next(&id) {
             items.push(summarize_key(&id, &key, now));
         }
@@ -80,14 +81,14 @@ pub(super) async fn list_info(
     mut page: Pagination,
 ) -> Result<Vec<api::GetKeyInfoResponse>, AdminError> {
     let mut aliases = BucketAliases::new();
-    bucket::visit_all(cx, &mut |id, row| {
+    bucket::visit_all(cx, RowSource::for_reader(cx.view()), &mut |id, row| {
         drop(aliases.insert(id, bucket::list_aliases_by_age(&row)))
     })
     .await?;
     let now = cx.expiry_time().date();
     let mut infos = Vec::new();
     let mut with_quota = Vec::new();
-    key::visit_all(cx, &mut |id, key| {
+    key::visit_all(cx, RowSource::for_reader(cx.view()), &mut |id, key| {
         if !page.admit_next(&id) {
             return;
         }
@@ -122,7 +123,7 @@ pub(super) async fn get(
         ));
     }
     let (id, key) = match query.one_of(&["id", "search"])? {
-        ("id", id) => (id.to_owned(), key::get(cx, id).await?),
+        ("id", id) => (id.to_owned(), key::get_for_reader(cx, id).await?),
         (_, text) => key::find(cx, text).await?,
     };
     let mut info = build_info(cx, &id, &key, secret).await?;
@@ -141,7 +142,12 @@ async fn build_info(
     key: &AccessKeyRow,
     secret: bool,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
-    let buckets = bucket::get_existing(cx, key::list_buckets(key).into_iter().collect()).await?;
+    let buckets = bucket::get_existing(
+        cx,
+        RowSource::for_reader(cx.view()),
+        key::list_buckets(key).into_iter().collect(),
+    )
+    .await?;
     let aliases =
         buckets.into_iter().map(|(id, row)| (id, bucket::list_aliases_by_age(&row))).collect();
     let usage = read_usage(cx, key).await;

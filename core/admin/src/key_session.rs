@@ -13,6 +13,7 @@ use mews_cluster::{
     quorum::{self, BucketShards, BucketUsage},
     task::Cx,
 };
+use mews_domain::bucket::find::RowSource;
 use mews_domain::{bucket, key, quota::may_see_usage};
 use mews_http::RequestHead;
 use mews_s3::{
@@ -82,7 +83,9 @@ pub(super) async fn handle_request(
 /// whole bucket could not find its files.
 async fn describe_key(cx: &Cx, key_id: &str, wants_usage: bool) -> Result<Value, AdminError> {
     let key = key::get(cx, key_id).await?;
-    let rows = bucket::get_existing(cx, key::list_buckets(&key).into_iter().collect()).await?;
+    let rows =
+        bucket::get_existing(cx, RowSource::Quorum, key::list_buckets(&key).into_iter().collect())
+            .await?;
     let mut usages = BTreeMap::new();
     let mut own_usage = None;
     if wants_usage {

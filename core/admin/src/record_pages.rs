@@ -10,16 +10,16 @@ use mews_base::{
 use mews_cluster::{
     node::status::Status,
     problem::{Code, DataState, code},
-    quorum,
     task::Cx,
 };
+use mews_domain::bucket::find::RowSource;
 use mews_domain::{
     self as domain,
     bucket::setting::BucketSetting,
     data::{Target, Version},
     limits::KEY_MAX,
     object::manifest::Manifest,
-    pager::{Pager, ScanSource},
+    pager::Pager,
 };
 use mews_s3::{
     list::versions::{VersionCursor, read_version_page},
@@ -89,7 +89,7 @@ pub(super) async fn list_buckets(
         cluster_id.ok_or_else(|| AdminError::unavailable("this node belongs to no cluster"))?;
     let (buckets, mut has_more) = read_bucket_rows(cx, from).await?;
     let settings = read_setting_rows(cx, &buckets).await?;
-    let keys = domain::key::list_all(cx).await?;
+    let keys = domain::key::list_all(cx, RowSource::for_reader(cx.view())).await?;
     let mut keys = group_by_bucket(&keys);
     let mut page = RecordPage::new();
     for ((id, row), settings) in buckets.iter().zip(&settings) {
@@ -131,7 +131,8 @@ async fn read_bucket_rows(
     cx: &Cx,
     from: Vec<u8>,
 ) -> Result<(Vec<(BucketId, BucketRow)>, bool), AdminError> {
-    let mut pager = Pager::new(cx, ScanSource::Majority, Table::Bucket, (from, None));
+    let source = RowSource::for_reader(cx.view()).to_scan(cx.view());
+    let mut pager = Pager::new(cx, source, Table::Bucket, (from, None));
     let mut buckets = Vec::new();
     while let Some((id, value)) = pager.next_row().await? {
         let row: BucketRow = table::decode(Table::Bucket, &value)?;
@@ -153,7 +154,7 @@ async fn read_setting_rows(
     for setting in BucketSetting::ALL.into_iter().filter(|setting| setting.has_own_row()) {
         let name = setting.name();
         let keys = buckets.iter().map(|(id, _)| (Table::Setting, key::setting(*id, name)));
-        let values = quorum::get_confirmed(cx, keys.collect()).await?;
+        let values = RowSource::for_reader(cx.view()).get_all(cx, keys.collect()).await?;
         for (rows, value) in settings.iter_mut().zip(values) {
             if let Some(value) = value {
                 rows.insert(name.to_owned(), table::decode(Table::Setting, &value)?);
@@ -173,7 +174,7 @@ pub(super) async fn list_objects(
     let after = after.transpose()?.unwrap_or_default();
     let limit = parse_limit(query)?;
     let skips_damaged = query.is_set("skipDamaged")?;
-    let bucket = domain::bucket::get(cx, id).await?;
+    let bucket = domain::bucket::get_for_reader(cx, id).await?;
     set_target(cx, id, &bucket, "");
     let (listed, mut has_more) =
         read_version_page(cx, (id, &bucket), prefix, &after, limit).await?;
@@ -246,7 +247,7 @@ pub(super) async fn list_parts(
         .ok_or_else(|| AdminError::invalid("versionId: expected a version ID, or `null`"))?;
     // A key in transit keeps its rows in the old shard for an hour, and the parts of a version
     // never change.
-    let bucket = domain::bucket::get(cx, id).await?;
+    let bucket = domain::bucket::get_for_reader(cx, id).await?;
     set_target(cx, id, &bucket, key);
     let target = Target::of(id, &bucket, check_key_length("key", key)?);
     let stored = version::read(cx, &target, version, false).await?;

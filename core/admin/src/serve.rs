@@ -175,7 +175,8 @@ async fn handle_request(
     match (head.method.as_str(), path) {
         ("OPTIONS", _) => return Ok(AdminBody::Text(200, String::new())),
         ("GET" | "HEAD", HEALTH_PATH) => {
-            let (is_available, text) = health::health_line(&cluster::read_status(cx).await);
+            let (is_available, text) =
+                health::answer_probe(cx.view(), &cluster::read_status(cx).await);
             return Ok(AdminBody::Text(if is_available { 200 } else { 503 }, text));
         }
         ("GET" | "HEAD", metrics::PATH) => {

@@ -169,7 +169,10 @@ pub(crate) async fn plan_keeping(cx: &Cx, bucket: UnfinishedBucket) -> Result<Pl
 
 async fn has_local_alias(cx: &Cx, id: BucketId) -> Result<bool, PeerError> {
     let mut is_found = false;
-    key::visit_all(cx, &mut |_, key| is_found |= key.local_aliases(id).next().is_some()).await?;
+    key::visit_all(cx, RowSource::Quorum, &mut |_, key| {
+        is_found |= key.local_aliases(id).next().is_some()
+    })
+    .await?;
     Ok(is_found)
 }
 

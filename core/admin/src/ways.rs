@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use mews_admin_api::api::{self, AccessSetting, Grantee};
 use mews_base::id::BucketId;
 use mews_cluster::{task::Cx, view::View};
+use mews_domain::bucket::find::RowSource;
 use mews_domain::bucket::{
     self,
     readers::{Readers, Way, WaySetting, Who},
@@ -58,7 +59,7 @@ pub(super) async fn list_ways_of_key(
     key: &AccessKeyRow,
 ) -> Result<Vec<api::KeyInfoWay>, AdminError> {
     let mut found = Vec::new();
-    bucket::visit_all(cx, &mut |id, row| {
+    bucket::visit_all(cx, RowSource::for_reader(cx.view()), &mut |id, row| {
         let readers = Readers::of(&row, cx.view().config.allow_public_access);
         let has_permission = key.permissions(id) != Permissions::default();
         for way in readers.list_ways_of_key(key_id, has_permission) {

@@ -58,6 +58,8 @@ pub struct View {
     /// The nodes that have just failed a commit, or are slow to answer one. This one may be among
     /// them.
     pub late_nodes: BTreeSet<NodeId>,
+    /// The running nodes, this one included, that report their metadata disk as hung.
+    pub hung_nodes: BTreeSet<NodeId>,
     /// The own database lacks rows that it should have, for example after a disk was replaced.
     /// Until it has fetched them, an absent row proves nothing, and reads go to other nodes.
     pub recovering: bool,
@@ -107,6 +109,7 @@ impl View {
             ring,
             peers,
             late_nodes: BTreeSet::new(),
+            hung_nodes: BTreeSet::new(),
             recovering: false,
             access_rows: AccessRows::Current,
             is_crowded: false,

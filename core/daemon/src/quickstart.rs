@@ -3,18 +3,26 @@
 //! Every start ensures the bucket and the key given by name. Defaults are only created at the first
 //! start, so that a start never restores what a user has deleted.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use mews_base::{seed::Seed, sort};
 use mews_cluster::{
     effect::PeerError,
+    job::Job,
+    node::control,
     quorum,
     rpc::Origin,
-    task::{Cx, Task},
+    task::{Cx, Reason, Task},
     view::{Config, View, WebConfig},
 };
 use mews_domain::{
-    bucket::create::{self, CreateOutcome, NewOwner, NewSettings},
+    bucket::{
+        create::{self, CreateOutcome, NewOwner, NewSettings},
+        find::RowSource,
+    },
     key::{self, KeySettings},
     pager::{Pager, ScanSource},
 };
@@ -24,9 +32,13 @@ use mews_store::{
         self,
         access::{AccessKeyRow, BucketRow, Permissions},
     },
+    trash::{self, TrashState},
 };
 
 use crate::{identity::KeyPair, startup::StartupError};
+
+const TRASH_WAIT_MAX: Duration = Duration::from_secs(30);
+const TRASH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The name of quickstart's access key, by which later starts find it.
 pub const KEY_NAME: &str = "quickstart";
@@ -181,6 +193,9 @@ pub async fn prepare_store(
     if buckets.is_empty() && first {
         buckets.push(DEFAULT_BUCKET.into());
     }
+    if first {
+        wait_for_trash(cx).await?;
+    }
     for bucket in &buckets {
         ensure_bucket(cx, &key, &mut row, bucket).await?;
     }
@@ -189,6 +204,26 @@ pub async fn prepare_store(
         None => find_bucket_to_show(cx, &row).await?,
     };
     Ok(QuickstartOutcome { key: Some(key), bucket })
+}
+
+/// Waits until the trash of a new store has begun. An undo reports a gap for a bucket that is older
+/// than the trash. That is harmless enough for the start to go on after [`TRASH_WAIT_MAX`].
+async fn wait_for_trash(cx: &Cx) -> Result<(), PeerError> {
+    let view = cx.view();
+    if view.config.tuning.trash_lifetime().is_none() || !quorum::has_single_full_copy(view) {
+        return Ok(());
+    }
+    let deadline = cx.now().mono.after(TRASH_WAIT_MAX);
+    cx.ask(control::StartJob(Job::Trash)).await;
+    while cx.now().mono < deadline {
+        let value = RowSource::Local.get(cx, Table::Meta, trash::STATE_KEY.to_vec()).await?;
+        let state: Option<TrashState> = table::decode_optional(Table::Meta, value)?;
+        if state.is_some_and(|state| state.complete_since.is_some()) {
+            break;
+        }
+        cx.sleep(TRASH_POLL_INTERVAL, Reason("the trash of the new store")).await;
+    }
+    Ok(())
 }
 
 /// Creates a bucket, or gives the key access to an existing one.
@@ -373,7 +408,10 @@ mod tests {
                 random_key: pair(&format!("GK{}", self.starts), "fresh"),
                 is_restart: self.is_restart,
             };
-            let view = View::single(NodeId::default(), self.starts, Config::default());
+            // This store runs no jobs, so it has no trash to wait for.
+            let mut config = Config::default();
+            config.tuning.daily_snapshot = false;
+            let view = View::single(NodeId::default(), self.starts, config);
             let seed = Seed::new([u8::try_from(self.starts).expect("few"); 32]);
             let (mut task, slot) = create_task(Arc::new(view), seed, options);
             let now = Now { mono: Instant(self.starts), wall: Timestamp(self.starts * 1000) };

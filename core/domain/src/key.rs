@@ -12,6 +12,7 @@ use mews_store::{
     },
 };
 
+use crate::bucket::find::RowSource;
 use crate::{
     Error, bucket,
     limits::{BUCKETS_PER_KEY_MAX, GRANTED_PREFIXES_MAX},
@@ -67,18 +68,22 @@ pub fn check_id(id: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-pub async fn list_all(cx: &Cx) -> Result<BTreeMap<String, AccessKeyRow>, PeerError> {
+pub async fn list_all(
+    cx: &Cx,
+    source: RowSource,
+) -> Result<BTreeMap<String, AccessKeyRow>, PeerError> {
     let mut keys = BTreeMap::new();
-    visit_all(cx, &mut |id, key| drop(keys.insert(id, key))).await?;
+    visit_all(cx, source, &mut |id, key| drop(keys.insert(id, key))).await?;
     Ok(keys)
 }
 
 /// Passes each key to `visit`, in the order of their IDs. Keeps only a page of rows in memory.
 pub async fn visit_all(
     cx: &Cx,
+    source: RowSource,
     visit: &mut (dyn FnMut(String, AccessKeyRow) + Send),
 ) -> Result<(), PeerError> {
-    let mut rows = quorum::ConfirmedRows::<AccessKeyRow>::open(cx).await?;
+    let mut rows = source.open_rows::<AccessKeyRow>(cx).await?;
     while let Some((id, key)) = rows.next_row().await? {
         if !key.deleted {
             visit(String::from_utf8_lossy(&id).into_owned(), key);
@@ -89,6 +94,17 @@ pub async fn visit_all(
 
 pub async fn get(cx: &Cx, id: &str) -> Result<AccessKeyRow, Error> {
     require_live(id, quorum::get_confirmed_row(cx, id.as_bytes()).await?)
+}
+
+/// [`get`] for a request that [only reads](RowSource::for_reader). Only a majority proves that a
+/// key is absent.
+pub async fn get_for_reader(cx: &Cx, id: &str) -> Result<AccessKeyRow, Error> {
+    if RowSource::for_reader(cx.view()) == RowSource::Local
+        && let Ok(row) = require_live(id, RowSource::Local.get_row(cx, id.as_bytes()).await?)
+    {
+        return Ok(row);
+    }
+    get(cx, id).await
 }
 
 fn require_live(id: &str, key: Option<AccessKeyRow>) -> Result<AccessKeyRow, Error> {
@@ -105,7 +121,7 @@ pub fn describe_deleted(id: &str) -> String {
 
 /// Finds a key by its ID, or else by a unique name or ID prefix.
 pub async fn find(cx: &Cx, text: &str) -> Result<(String, AccessKeyRow), Error> {
-    let mut keys = list_all(cx).await?;
+    let mut keys = list_all(cx, RowSource::Quorum).await?;
     if let Some(exact) = keys.remove_entry(text) {
         return Ok(exact);
     }

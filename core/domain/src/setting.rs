@@ -11,10 +11,7 @@ use mews_store::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{
-    bucket::find::RowSource,
-    pager::{Pager, ScanSource},
-};
+use crate::{bucket::find::RowSource, pager::Pager};
 
 /// Stands for the cluster in keys of [`Table::Setting`]. The IDs of buckets are random.
 const CLUSTER_SETTINGS_ID: BucketId = BucketId([0; 16]);
@@ -62,10 +59,7 @@ impl<T: ?Sized> ClusterSetting<T> {
     /// The rows in the order of their names, deleted ones included.
     pub fn list<'a>(&self, cx: &'a Cx, source: RowSource) -> SettingRows<'a> {
         let prefix = self.key("");
-        let source = match source {
-            RowSource::Local => ScanSource::Node(cx.view().node),
-            RowSource::Quorum => ScanSource::Majority,
-        };
+        let source = source.to_scan(cx.view());
         let range = key::prefix_range(&prefix[..]);
         SettingRows { pager: Pager::new(cx, source, Table::Setting, range), prefix }
     }

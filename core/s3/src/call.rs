@@ -123,7 +123,7 @@ impl S3Call {
         checksum || trailer
     }
 
-    /// Requires a checksum of the request's document, as AWS does for some operations.
+    /// Requires a checksum of the request's body, as AWS does for an upload with a lock.
     pub fn require_digest(&self) -> Result<(), S3Error> {
         let head = &self.request.head;
         if self.has_checksum() || head.get("content-md5").is_some() {

@@ -90,9 +90,10 @@ impl EarlyAnswer {
         })
     }
 
-    /// The version that the head has promised. Only one write may use it.
-    pub(crate) fn take_version(&mut self) -> Option<WriteAttempt> {
-        self.version.take()
+    /// The version that the head has promised. Only one write may use it. It is dated now, because
+    /// a returning node would take a version with an early date for one that the others have seen.
+    pub(crate) fn take_version(&mut self, cx: &Cx) -> Option<WriteAttempt> {
+        self.version.take().map(|version| version.date_now(cx))
     }
 
     async fn offer_head(&mut self, cx: &Cx, EarlyHead { call, known, target }: EarlyHead<'_>) {

@@ -54,6 +54,8 @@ impl Host {
             },
             |TakeTurn(_)| Admission::Now,
             |EndTurn(_)| (),
+            |TakeEditTurn(row, number)| self.edit_turns.take_turn(now, row, number),
+            |EndEditTurn(row, number)| self.edit_turns.end_turn(&row, number),
             |FindRequests(filter)| self.requests.find_requests(&filter),
             |ReadKeyTraffic| self.requests.traffic.clone(),
             |ReadView| Arc::clone(&self.view),

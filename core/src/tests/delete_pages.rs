@@ -2,6 +2,8 @@
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
+use mews_cluster::flow::CONCURRENT_CALLS;
+
 use super::{get_object, put_object, spread_cluster};
 use crate::testing::{
     Host, Req,
@@ -61,22 +63,22 @@ fn commits_stay_small_on_hard_disks() {
 }
 
 #[test]
-fn few_entries_with_a_version_run_at_a_time_on_slow_disks() {
+fn entries_with_a_version_run_in_pages_that_stay_large_on_slow_disks() {
     let mut cluster = Cluster::replicated(3);
-    (0..50).for_each(|n| put_object(&mut cluster, 0, &format!("k{n}"), "x"));
+    (0..200).for_each(|n| put_object(&mut cluster, 0, &format!("k{n}"), "x"));
     enable_versioning(&mut cluster);
     cluster.set_network(|call| match count_object_rows(call) {
         0 => Delivery::Answered,
         _ => Delivery::Slow(Duration::from_secs(2)),
     });
-    let mut session = cluster.begin(0, delete_keys(0..50, "<VersionId>null</VersionId>"));
+    let mut session = cluster.begin(0, delete_keys(0..200, "<VersionId>null</VersionId>"));
     let mut most = 0;
     while session.step(&mut cluster) {
         let calls = session.pending_calls().into_iter();
         most = most.max(calls.filter(|(_, it)| it.to == 1 && count_object_rows(it) > 0).count());
     }
-    assert_eq!(session.running.reply.elements("Deleted").len(), 50);
-    assert!((1..=16).contains(&most), "{most} commits at a time");
+    assert_eq!(session.running.reply.elements("Deleted").len(), 200);
+    assert_eq!(most, CONCURRENT_CALLS, "commits at a time");
     assert_eq!(cluster.send(1, Req::get("/bucket?versions")).elements("Key"), [""; 0]);
 }
 
@@ -95,22 +97,23 @@ fn count_calls(cluster: &mut Cluster, request: Req) -> usize {
 
 #[test]
 fn outage_after_the_first_page_returns_503_and_sends_no_third() {
-    for extra in ["", "<VersionId>null</VersionId>"] {
+    let with_versions = ("<VersionId>null</VersionId>", CONCURRENT_CALLS, CONCURRENT_CALLS);
+    for (extra, first_page, second_page) in [("", 16, 64), with_versions] {
         let mut cluster = Cluster::replicated(3);
-        (0..100).for_each(|n| put_object(&mut cluster, 0, &format!("k{n}"), "x"));
+        (0..300).for_each(|n| put_object(&mut cluster, 0, &format!("k{n}"), "x"));
         enable_versioning(&mut cluster);
-        let first_page = count_calls(&mut cluster, delete_keys(0..16, extra));
+        let answered = count_calls(&mut cluster, delete_keys(0..first_page, extra));
         let mut calls = 0;
         cluster.set_network(move |_| {
             calls += 1;
-            if calls > first_page { Delivery::Unreachable } else { Delivery::Answered }
+            if calls > answered { Delivery::Unreachable } else { Delivery::Answered }
         });
-        let reply = cluster.send(0, delete_keys(0..100, extra));
+        let reply = cluster.send(0, delete_keys(0..300, extra));
         assert_eq!(reply.outcome(), "503 ServiceUnavailable", "{extra}");
-        assert_eq!(count_recorded(&cluster.hosts[0]), (16, 64), "{extra}");
+        assert_eq!(count_recorded(&cluster.hosts[0]), (first_page, second_page), "{extra}");
         cluster.set_down(&[]);
         assert_eq!(get_object(&mut cluster, 0, "k15"), Err("404 NoSuchKey".to_owned()));
-        assert_eq!(get_object(&mut cluster, 0, "k80"), Ok(b"x".to_vec()));
+        assert_eq!(get_object(&mut cluster, 0, "k280"), Ok(b"x".to_vec()));
     }
 }
 

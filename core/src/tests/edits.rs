@@ -220,3 +220,24 @@ fn slow_grant_does_not_undo_a_later_revocation() {
     assert_eq!(allow.running.reply.status, 409);
     assert!(!can_write(cluster, 1, "a/"));
 }
+
+#[test]
+fn forty_edits_of_a_key_at_one_node_take_turns_and_none_is_refused() {
+    let cluster = &mut Cluster::replicated(3);
+    let bucket = add_guest(cluster);
+    cluster.set_network(|_| Delivery::Slow(Duration::from_millis(200)));
+    let grant = |number| {
+        cluster.begin_admin(1, "AllowBucketKey", &describe_grant(&bucket, &format!("{number}/")))
+    };
+    let mut open: Vec<Session> = (0..40).map(grant).collect();
+    while let Some(next) = (0..open.len()).min_by_key(|at| open[*at].find_next_time()) {
+        if !open[next].step(cluster) {
+            assert_eq!(open.swap_remove(next).running.reply.status, 200);
+        }
+    }
+    let attempts = cluster.hosts[1]
+        .trace
+        .iter()
+        .filter(|line| line.contains("TakeEditTurn") && line.contains("None"));
+    assert_eq!(attempts.count(), 40, "no edit needs a second attempt");
+}

@@ -200,6 +200,38 @@ fn node_that_may_lack_a_revocation_serves_no_object_for_which_it_has_a_quorum() 
 }
 
 #[test]
+fn side_that_serves_uploads_also_reads_buckets_and_keys_but_edits_none() {
+    let cluster = &mut Cluster::new(5, &build_primary_zone(1));
+    assert_eq!(cluster.send(0, Req::put("/bucket?policy", POLICY)).status, 204);
+    let bucket = cluster.admin(0, "GetBucketInfo?globalAlias=bucket", &Value::Null).ok();
+    cluster.set_down(&[2, 3, 4]);
+    cut_off_node(cluster, 1, &[0]);
+    cluster.hosts[1].view_mut().access_rows = AccessRows::CutOff;
+    for path in ["/", "/bucket?versioning", "/bucket?policy", "/bucket?acl"] {
+        assert_eq!(cluster.send(1, Req::get(path)).status, 200, "{path}");
+    }
+    assert_eq!(cluster.send(1, Req::put("/bucket", "")).status, 200);
+    for call in [
+        "ListBuckets",
+        "GetBucketInfo?globalAlias=bucket",
+        "ListKeys",
+        &format!("GetKeyInfo?id={KEY_ID}&showSecretKey=true"),
+        "ListBucketRecords",
+        &format!("ListObjectRecords?bucketId={}", bucket["id"].as_str().unwrap()),
+    ] {
+        cluster.admin(1, call, &Value::Null).ok();
+    }
+    for refused in
+        [Req::put("/new", ""), Req::get("/new?acl"), Req::new("DELETE", "/bucket?policy")]
+    {
+        assert_eq!(cluster.send(1, refused).status, 503);
+    }
+    for call in ["GetBucketInfo?globalAlias=new", "GetKeyInfo?id=new", "ListBackups"] {
+        assert_eq!(cluster.admin(1, call, &Value::Null).status, 503, "{call}");
+    }
+}
+
+#[test]
 fn node_that_refuses_keeps_the_configured_token_and_lets_stored_ones_monitor() {
     let cluster = &mut Cluster::replicated(3);
     let create = |cluster: &mut Cluster, creator: &str, is_session: bool| {

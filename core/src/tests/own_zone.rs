@@ -201,3 +201,19 @@ fn accepted_proposal_is_not_held() {
     }
     assert_eq!(cluster.hosts[0].count(Table::Object), 1);
 }
+
+#[test]
+fn write_does_not_wait_for_a_hung_replica_in_its_zone() {
+    let time_write = |is_reported: bool| {
+        let mut cluster = build_homes("abca", &[0, 1, 2]);
+        cluster.hosts[3].view_mut().hung_nodes.extend(is_reported.then(|| node_id(0)));
+        cluster.set_network(|call| match call.to == 0 && writes_visible_row(call) {
+            true => Delivery::Lost,
+            false => Delivery::Answered,
+        });
+        let (outcome, round_trips) = cluster.send_timed(3, put_new());
+        assert_eq!(outcome, "200");
+        round_trips
+    };
+    assert!(time_write(true) < time_write(false));
+}

@@ -13,6 +13,7 @@ use mews_daemon::{
 };
 use toml::{Spanned, de::DeValue};
 
+use crate::admin::bucket::check_error_document;
 use crate::admin::{bucket::origin::require_origin, change::NewParameters};
 
 /// The desired state. Settings that the file does not name stay as they are.
@@ -340,6 +341,9 @@ fn read_website(
         Table::new(reader.read_value(bucket, "website", expected, DeValue::as_table)?.value);
     check_keys(reader, &format!("{at}.website"), table, &["index", "error"]);
     let [index, error] = ["index", "error"].map(|key| read_string(reader, table, key));
+    if let Some(Err(reason)) = error.as_deref().map(check_error_document) {
+        reader.error(format!("[{at}] {reason}"));
+    }
     Some(Some(DesiredWebsite { index, error: error.map(|key| (key != "none").then_some(key)) }))
 }
 

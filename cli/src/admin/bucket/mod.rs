@@ -278,6 +278,7 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
     let id = find::bucket_id(client, &args.bucket)?;
     let mut rules_before = 0;
     let mut deleted = None;
+    args.error.as_deref().map(check_error_document).transpose().map_err(Failure::Usage)?;
     let json = edit::edit_bucket(client, &id, |before| {
         if let Some(host) = site::find_redirect_all(before).filter(|_| args.allow) {
             return Err(Failure::Failed(format!(
@@ -307,6 +308,16 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
         page = page.append(deleted.show());
     }
     Ok(Output::with_page(json, page.append(public::warn_if_public(&bucket))))
+}
+
+/// People write the path of the page, but it is a key, and `/404.html` is another key than
+/// `404.html`.
+pub(super) fn check_error_document(key: &str) -> Result<(), String> {
+    if !key.starts_with('/') {
+        return Ok(());
+    }
+    let advised = shell::quote(key.trim_start_matches('/'));
+    Err(format!("the error document is a key, so write it without the leading slash: {advised}"))
 }
 
 /// The call sets both documents, so an omitted one must be sent unchanged. The rules are kept

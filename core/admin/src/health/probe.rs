@@ -10,6 +10,7 @@ use mews_cluster::{
         status::{NodeStatus, Status},
     },
     problem::code,
+    view::{AccessRows, View},
 };
 use mews_store::block::status::{DiskState, DiskStatus};
 
@@ -36,7 +37,18 @@ pub(super) fn has_space_above_reserve(status: &Status) -> bool {
     availability.writable == availability.partitions
 }
 
-/// For load balancers: whether requests can be served, and a line that explains it.
+/// The answer of `/health`. After a start, the peers count as up a moment before this node may ask
+/// them about access keys, and it refuses all requests meanwhile.
+pub(crate) fn answer_probe(view: &View, status: &Status) -> (bool, String) {
+    let (is_available, line) = health_line(status);
+    if is_available && view.access_rows == AccessRows::Unavailable {
+        let line = "Mews is unavailable: this node cannot check access keys with a majority yet.\n";
+        return (false, line.to_owned());
+    }
+    (is_available, line)
+}
+
+/// For load balancers: whether the cluster can serve requests, and a line that explains it.
 pub(crate) fn health_line(status: &Status) -> (bool, String) {
     let status = overlook_full_disks(status, |node, disk| {
         let space = Space { total: disk.total, available: disk.available };

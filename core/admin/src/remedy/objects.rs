@@ -262,24 +262,39 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
     lines
 }
 
-/// The undos for the objects that a purge would delete.
+/// The undos for the objects that a purge would delete, and for the locked ones. The end of the
+/// pause may cost the earlier contents of either kind.
 async fn describe_undos(cx: &Cx, found: &Purge) -> Vec<String> {
-    let mut offers = undo::find_offers(cx, &found.names, undo::RESCUE_TIME).await;
-    let named = found.names.iter().filter(|name| name.upload.is_none()).count();
-    offers.unchecked += found.objects.saturating_sub(named as u64);
+    let names = [&found.names[..], &found.locked_names].concat();
+    let mut offers = undo::find_offers(cx, &names, undo::RESCUE_TIME).await;
+    let named = names.iter().filter(|name| name.upload.is_none()).count();
+    offers.unchecked += (found.objects + found.locked_versions).saturating_sub(named as u64);
     offers.describe()
 }
 
-/// Says why a purge of this many blocks leaves some of them in use. `None` if it leaves none.
-fn describe_rest(found: &Purge, block_count: usize) -> Option<&'static str> {
+/// The locked versions whose data a purge gives up. Empty if there are none.
+fn describe_locked(found: &Purge) -> Vec<String> {
+    if found.locked.is_empty() {
+        return Vec::new();
+    }
+    let listing = Listing {
+        names: found.locked_names.iter().map(ToString::to_string).collect(),
+        has_more: found.locked_versions > found.locked_names.len() as u64,
+        ..Listing::default()
+    };
+    let heading = "These versions are locked, so they stay, but their data is given up. Deleted \
+                   data in all buckets will expire again:";
+    listing.describe(heading.to_owned(), "There are more; `mews lost` lists them all.")
+}
+
+/// Says why a purge leaves some of its blocks in use. `None` if it leaves none.
+fn describe_rest(found: &Purge) -> Option<&'static str> {
     if found.more {
         Some("More objects are affected than one step can cover, so you will be asked again.")
     } else if found.unknown > 0 {
         Some(
             "Some affected objects were not found. Run `mews repair block-refs`, and answer again.",
         )
-    } else if found.unneeded.len() < block_count {
-        Some("Locked objects stay, so the problem remains for now. `mews lost` lists them.")
     } else {
         None
     }
@@ -318,8 +333,12 @@ async fn plan_purge(cx: &Cx, node: NodeId) -> Result<Plan, AdminError> {
         listing.names.dedup();
         // The other node's preview has the names only as text, and does not say what stays.
         let found = Box::pin(purge::preview_purge(cx, &hashes)).await?;
-        let rest = describe_rest(&found, hashes.len());
+        let rest = describe_rest(&found);
         let (heading, result) = match (listing.names.is_empty(), rest.is_none()) {
+            (true, true) if !found.locked.is_empty() => (
+                "No object can be deleted now.",
+                "The problem is cleared. `mews lost` still lists the locked versions.",
+            ),
             (true, true) => {
                 ("No object needs the missing data any more.", "The problem is cleared.")
             }
@@ -333,6 +352,7 @@ async fn plan_purge(cx: &Cx, node: NodeId) -> Result<Plan, AdminError> {
         lines.extend(
             listing.describe(heading.to_owned(), "There are more; `mews lost` lists them all."),
         );
+        lines.extend(describe_locked(&found));
         lines.extend(rest.map(str::to_owned));
         Plan {
             lines,
@@ -390,7 +410,7 @@ mod tests {
         for (hold, stays) in [("ON", true), ("OFF", false)] {
             let Plan { lines, result, .. } = plan_purge_with_legal_hold(hold);
             for text in [lines.join(" "), result] {
-                assert_eq!(text.contains("Locked objects stay"), stays, "{text}");
+                assert_eq!(text.contains("locked"), stays, "{text}");
                 assert_eq!(text.contains("be deleted:") || text.contains("are deleted"), !stays);
             }
         }

@@ -5,7 +5,9 @@ use mews_admin_api::{
     call::{Call, Target},
     refusal,
 };
+use mews_cluster::job::Job;
 use mews_core::testing::{Host, KEY_ID, Req, cluster::Cluster};
+use mews_job::block::{inspect, purge::preview_purge};
 use serde_json::{Value, json};
 
 use super::buckets::get_bucket_id;
@@ -127,4 +129,32 @@ fn a_refusal_is_named_only_to_a_client_that_asks_for_it() {
     assert_eq!(refusal, Some(Refusal::HasObjects));
     let plain = host.admin_with_headers(&call, &json!(null), &[]);
     assert_eq!((plain.header(refusal::HEADER), plain.status), (None, named.status));
+}
+
+#[test]
+fn purge_gives_up_a_block_of_a_locked_version_and_leaves_the_version() {
+    let mut cluster = Cluster::replicated(1);
+    let create = Req::put("/vault", "").header("x-amz-bucket-object-lock-enabled", "true");
+    assert_eq!(cluster.send(0, create).status, 200);
+    let put = Req::put("/vault/k", "x".repeat(500)).header("x-amz-object-lock-legal-hold", "ON");
+    assert_eq!(cluster.send(0, put.with_md5()).status, 200);
+    let block = *cluster.hosts[0].blocks().first().expect("a block");
+    cluster.hosts[0].lose_block(block);
+    cluster
+        .run_flow(0, move |cx| async move { inspect::queue_retry(&cx, &[block]).await })
+        .unwrap();
+    cluster.run(0, Job::Fetch);
+    let count_errors = |cluster: &mut Cluster| {
+        cluster
+            .run_flow(0, |cx| async move { inspect::list_errors(&cx, None).await })
+            .unwrap()
+            .len()
+    };
+    assert_eq!(count_errors(&mut cluster), 1);
+
+    let preview = cluster.run_flow(0, move |cx| async move { preview_purge(&cx, &[block]).await });
+    assert_eq!(preview.unwrap().locked_names.len(), 1);
+    cluster.admin(0, "PurgeBlocks?node=self", &json!([block.to_string()])).ok();
+    assert_eq!(count_errors(&mut cluster), 0);
+    assert_eq!(cluster.send(0, Req::new("HEAD", "/vault/k")).status, 200);
 }

@@ -1,5 +1,6 @@
 //! The sentence of the health, for statuses that are made up.
 
+use mews_cluster::view::{AccessRows, View};
 use mews_cluster::{
     placement::layout::Role,
     problem::{Subject, code},
@@ -156,5 +157,16 @@ fn zone_is_named_once_all_of_its_nodes_are_down() {
         status.nodes[node].up = false;
         let message = get_health(&status).message;
         assert!(message.ends_with(end), "{message}");
+    }
+}
+
+#[test]
+fn probe_fails_while_the_node_refuses_requests_although_its_status_has_a_quorum() {
+    let (node, status) = super::single_node();
+    for (access_rows, is_ready) in
+        [(AccessRows::Unconfirmed, true), (AccessRows::Unavailable, false)]
+    {
+        let view = View { access_rows, ..View::clone(node.view()) };
+        assert_eq!(crate::health::answer_probe(&view, &status).0, is_ready);
     }
 }

@@ -19,6 +19,7 @@ use mews_base::{
     time::{Instant, Timestamp},
 };
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
+use mews_domain::bucket::find::RowSource;
 use mews_domain::{
     Error,
     bucket::{
@@ -172,10 +173,12 @@ pub(super) async fn find_by_name(
 /// The live buckets that `text` selects or resembles. The others are left out to bound the memory.
 async fn list_candidates(cx: &Cx, text: &str) -> Result<Vec<NamedItem>, PeerError> {
     let mut aliased = BTreeSet::new();
-    mews_domain::key::visit_all(cx, &mut |_, key| aliased.extend(key.resolve_local_alias(text)))
-        .await?;
+    mews_domain::key::visit_all(cx, RowSource::Quorum, &mut |_, key| {
+        aliased.extend(key.resolve_local_alias(text))
+    })
+    .await?;
     let mut candidates = Vec::new();
-    bucket::visit_all(cx, &mut |id, row| {
+    bucket::visit_all(cx, RowSource::Quorum, &mut |id, row| {
         let global = row.global_aliases().map(str::to_owned).collect();
         let local = Vec::from_iter(aliased.contains(&id).then(|| text.to_owned()));
         let item = NamedItem::from_bucket(id.to_string(), global, local);

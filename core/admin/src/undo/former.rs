@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use mews_admin_api::api::BucketRecord;
 use mews_base::id::{BucketId, NodeId};
 use mews_cluster::{effect::PeerError, task::Cx};
+use mews_domain::bucket::find::RowSource;
 use mews_domain::{
     pager::{PAGE_ROWS, RowPage},
     undo::{
@@ -72,7 +73,7 @@ impl<'a> FormerBucket<'a> {
     /// The settings, with the permissions of the access keys that still exist.
     pub(super) async fn describe(&self, cx: &Cx, id: BucketId) -> Result<BucketRecord, AdminError> {
         let settings = self.read_setting_rows(cx, id).await?;
-        let present_keys = mews_domain::key::list_all(cx).await?;
+        let present_keys = mews_domain::key::list_all(cx, RowSource::Quorum).await?;
         if !matches!(self.origin, BucketOrigin::Snapshot(_)) {
             // The trash keeps no access keys, because their rows have secrets.
             return Ok(describe_bucket(id, self.row, &settings, &present_keys)?);

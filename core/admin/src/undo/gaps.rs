@@ -16,8 +16,8 @@ use mews_store::{
 
 use super::{bucket::UndoSource, coverage::has_quorums, listing::KeyPage, period::Period};
 
-/// A new store creates its first bucket a moment before its trash begins. That is not worth a gap
-/// in each plan.
+/// A script may create a bucket a moment before the trash of a new store begins, as `quickstart`
+/// did up to 0.11.0. That is not worth a gap in each plan.
 const START_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The time after the horizon in which a gap is ignored. Each trash begins at the horizon, which

@@ -56,7 +56,7 @@ use trust::Trust;
 
 pub use effects::{NodeEffect, NodeEvent};
 pub use flow::{
-    PEER_REQUESTS_MAX, REQUESTS_MAX, deliveries, loads, lookups, pace, turnover, uplink,
+    PEER_REQUESTS_MAX, REQUESTS_MAX, deliveries, edit_turns, loads, lookups, pace, turnover, uplink,
 };
 pub use health::{WatchReport, metrics_series, quota_watch, salvage};
 pub use layouts::upgrade::UpgradeObstacle;

@@ -1,12 +1,17 @@
 //! The node's knowledge of the cluster, and the view of it that tasks get.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use mews_base::{
     id::NodeId,
     seed::Seed,
     time::{Instant, Now},
 };
+use mews_store::block::status::{DiskState, DiskStatus};
 
 use super::{
     effects::Effects,
@@ -123,7 +128,17 @@ impl ClusterState {
     }
 
     pub(super) fn is_view_outdated(&self, now: Now) -> bool {
-        self.have_peers_changed() || self.has_database_changed(now)
+        self.have_peers_changed()
+            || self.has_database_changed(now)
+            || self.list_hung_nodes() != self.view.hung_nodes
+    }
+
+    fn list_hung_nodes(&self) -> BTreeSet<NodeId> {
+        let peers = self.membership.up_peers();
+        let infos = peers.filter_map(|(id, peer)| Some((id, &peer.info.as_ref()?.disks)));
+        let all = infos.chain([(self.view.node, &self.membership.info.disks)]);
+        let is_hung = |disk: &DiskStatus| disk.is_metadata && disk.state == DiskState::Hung;
+        all.filter(|(_, disks)| disks.iter().any(is_hung)).map(|(id, _)| id).collect()
     }
 
     /// Whether the peers differ from those of the view.
@@ -234,6 +249,7 @@ impl ClusterState {
             recovering,
             complete_version,
             level,
+            hung_nodes: self.list_hung_nodes(),
             ..View::clone(&self.view)
         };
         if is_cut_off(&view) {

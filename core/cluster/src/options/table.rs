@@ -51,6 +51,7 @@ pub const OPTIONS: &[(&str, Scope)] = &[
     ("[s3_api] s3_region_strict", Store(Copied(ValueType::Boolean, read_region_strictness))),
     ("[s3_api] s3_signature_v2", Store(Copied(ValueType::Boolean, read_signature_v2))),
     ("alert_command", Store(Named(read_alert_command))),
+    ("trusted_proxies", Store(NamedIfSet(read_trusted_proxies))),
     ("[[webhook]] name", Store(Named(read_webhook_names))),
     ("[[webhook]] url", Store(NamedIfSet(read_webhook_hosts))),
     ("[[webhook]] token", Store(Private)),
@@ -84,7 +85,6 @@ pub const OPTIONS: &[(&str, Scope)] = &[
     ("rpc_bind_addr", Machine),
     ("rpc_public_addr", Machine),
     ("bootstrap_peers", Machine),
-    ("trusted_proxies", Machine),
     ("[s3_api] api_bind_addr", Machine),
     ("[s3_api] tls_bind_addr", Machine),
     ("[s3_api] root_domain", Machine),
@@ -164,6 +164,11 @@ fn read_signature_v2(config: &Config) -> Option<String> {
 /// Its arguments may be secrets, and its path may differ between machines.
 fn read_alert_command(config: &Config) -> Option<String> {
     (!config.alert_command.is_empty()).then(|| "set".to_owned())
+}
+
+/// The addresses may differ between machines.
+fn read_trusted_proxies(config: &Config) -> Option<String> {
+    config.trusted_proxies.as_ref().map(|_| "set".to_owned())
 }
 
 fn read_webhook_names(config: &Config) -> Option<String> {

@@ -32,8 +32,13 @@ impl<'a, R: Row> ConfirmedRows<'a, R> {
     /// [`PeerError`] if too few nodes answer.
     pub async fn open(cx: &'a Cx) -> Result<Self, PeerError> {
         let is_own_copy_current = Box::pin(is_own_copy_current(cx, R::TABLE)).await?;
+        Ok(Self { is_own_copy_current, ..Self::open_own_copy(cx) })
+    }
+
+    /// The rows of the own node, for a caller that needs no majority.
+    pub fn open_own_copy(cx: &'a Cx) -> Self {
         let unread = Rows::new().into_iter();
-        Ok(Self { cx, is_own_copy_current, next: Some(Vec::new()), unread, row: PhantomData })
+        Self { cx, is_own_copy_current: true, next: Some(Vec::new()), unread, row: PhantomData }
     }
 
     /// # Errors

@@ -2,10 +2,11 @@
 //!
 //! Concurrent writes of one value merge, and only the last one survives. So each edit is first
 //! committed at the same node, the *arbiter*, on the condition that the row is unchanged there.
+//! The edits that one node has received also [take turns](crate::node::edit_turns) at the arbiter.
 
 use std::{cmp::Reverse, time::Duration};
 
-use mews_base::{id::NodeId, sort};
+use mews_base::{id::NodeId, sort, time::Instant};
 use mews_store::{
     Batch, Guard, Op, Outcome, Read, Stored,
     table::{self, merge::Row},
@@ -18,13 +19,16 @@ use super::{
 use crate::{
     effect::PeerError,
     flow::{Either, either, join},
+    node::{control, edit_turns::EditedRow},
     rpc::RPC_TIMEOUT,
     task::{Cx, Reason},
 };
 
-/// The maximum number of attempts when others change the same row. Each refused attempt means that
-/// another edit has succeeded, so about as many may run at once.
+/// The maximum number of attempts when edits at other nodes change the same row.
 const ATTEMPTS_MAX: usize = 16;
+
+/// After this time, an edit goes on without its turn, because it may be an urgent revocation.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The longest pause between two attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -93,7 +97,6 @@ async fn run_edit<R: Row, E: From<PeerError>, F: Future<Output = Result<(), E>>>
         let mut new = row.clone();
         change(&mut new).map(|()| (row, new))
     };
-    let build_batch = |row: &R| Batch::new(cx.now().wall, vec![Op::merge(row_key, row)]);
     let mut arbiters = Arbiters::list(cx);
     for attempt in 0..ATTEMPTS_MAX {
         if attempt > 1 {
@@ -103,38 +106,67 @@ async fn run_edit<R: Row, E: From<PeerError>, F: Future<Output = Result<(), E>>>
             let pause = cx.now().mono.since(began).min(PAUSE_MAX) * u32::from(byte) / 256;
             cx.sleep(pause, Reason("letting another change of the row finish")).await;
         }
-        let base = Box::pin(arbiters.read_base::<R>(row_key)).await?;
-        let (row, new) = match apply_change(base.row.clone()) {
-            Ok(rows) => rows,
-            Err(error) => {
+        let edited_row = || (R::TABLE, row_key.to_vec());
+        let ticket = wait_for_turn(cx, edited_row, began.after(QUEUE_TIME_MAX)).await;
+        let tried = Box::pin(arbiters.try_change(row_key, &mut apply_change)).await;
+        cx.ask(control::EndEditTurn(edited_row(), ticket)).await;
+        let (row, new) = match tried? {
+            Attempt::Refused => continue,
+            Attempt::Failed(error, base) => {
                 // If only the arbiter has the row that has caused the error, write it to a
                 // majority, so that the client's next read finds it too.
                 if let Some(row) = base.row.filter(|_| !base.is_confirmed) {
-                    write_full_copy_to_majority(cx, build_batch(&row)).await?;
+                    write_full_copy_to_majority(cx, build_batch(cx, row_key, &row)).await?;
                 }
                 return Err(error);
             }
-        };
-        if new == row {
-            let is_repeated = unchanged == UnchangedRow::Write && base.row.is_some() && !is_single;
-            if is_repeated || !base.is_confirmed {
-                write_everywhere(build_batch(&row)).await?;
+            Attempt::Unchanged(row, base) => {
+                let is_repeated =
+                    unchanged == UnchangedRow::Write && base.row.is_some() && !is_single;
+                if is_repeated || !base.is_confirmed {
+                    write_everywhere(build_batch(cx, row_key, &row)).await?;
+                }
+                return Ok(Some(row));
             }
-            return Ok(Some(row));
-        }
-        if !arbiters.try_commit(build_batch(&new).with_guard(base.guard)).await? {
-            continue;
-        }
+            Attempt::Committed { row, new } => (row, new),
+        };
         if is_single {
             return Ok((row.merge(new.clone()) == new).then_some(new));
         }
-        write_everywhere(build_batch(&new)).await?;
+        write_everywhere(build_batch(cx, row_key, &new)).await?;
         // An editor with another arbiter may have overwritten the change. It is not written again,
         // because a later edit may also have replaced it on purpose, such as a revocation.
         let (stored, wanted) = apply_change(get_confirmed_row(cx, row_key).await?)?;
         return Ok((stored == wanted).then_some(stored));
     }
     Ok(None)
+}
+
+fn build_batch<R: Row>(cx: &Cx, row_key: &[u8], row: &R) -> Batch {
+    Batch::new(cx.now().wall, vec![Op::merge(row_key, row)])
+}
+
+/// Returns the number of the edit's ticket once it has its turn, or at the `deadline`.
+async fn wait_for_turn(cx: &Cx, row: impl Fn() -> EditedRow, deadline: Instant) -> u64 {
+    let mut ticket = cx.ask(control::TakeEditTurn(row(), None)).await;
+    while let Some(wait) = ticket.wait.filter(|_| cx.now().mono < deadline) {
+        cx.sleep(wait, Reason("earlier changes of the row")).await;
+        ticket = cx.ask(control::TakeEditTurn(row(), Some(ticket.number))).await;
+    }
+    ticket.number
+}
+
+/// The outcome of one read and commit at the arbiter.
+enum Attempt<R, E> {
+    /// The change has returned this error.
+    Failed(E, EditBase<R>),
+    Unchanged(R, EditBase<R>),
+    /// The edit must start again.
+    Refused,
+    Committed {
+        row: R,
+        new: R,
+    },
 }
 
 /// The state of a row on which an attempt builds.
@@ -163,6 +195,23 @@ impl<'a> Arbiters<'a> {
         nodes.retain(|node| view.is_up(*node));
         sort::by_key(&mut nodes, |node| Reverse(*node));
         Self { cx, nodes, failure: None }
+    }
+
+    /// `change` returns the row before and after the change.
+    async fn try_change<R: Row, E>(
+        &mut self,
+        row_key: &[u8],
+        mut change: impl FnMut(Option<R>) -> Result<(R, R), E>,
+    ) -> Result<Attempt<R, E>, PeerError> {
+        let base = self.read_base::<R>(row_key).await?;
+        let (row, new) = match change(base.row.clone()) {
+            Ok((row, new)) if new == row => return Ok(Attempt::Unchanged(row, base)),
+            Ok(rows) => rows,
+            Err(error) => return Ok(Attempt::Failed(error, base)),
+        };
+        let batch = build_batch(self.cx, row_key, &new).with_guard(base.guard);
+        let is_committed = self.try_commit(batch).await?;
+        Ok(if is_committed { Attempt::Committed { row, new } } else { Attempt::Refused })
     }
 
     async fn read_base<R: Row>(&mut self, row_key: &[u8]) -> Result<EditBase<R>, PeerError> {

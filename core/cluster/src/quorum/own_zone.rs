@@ -66,8 +66,10 @@ pub(super) async fn write_own_zone_last(
     }
     // Wait briefly for the held replicas, because reads and quotas ask the nearest replica first,
     // and the next read would have to repair it. Wait also for one that the view calls late,
-    // because a single checkpoint marks a node as late for seconds.
-    while write.pending.keys().any(|node| held.contains(node)) {
+    // because a single checkpoint marks a node as late for seconds. Only a disk that is reported as
+    // hung is not worth the wait.
+    let is_awaited = |node: &NodeId| held.contains(node) && !cx.view().hung_nodes.contains(node);
+    while write.pending.keys().any(is_awaited) {
         let late = cx.sleep(late_at.since(cx.now().mono), Reason("a write to the own zone"));
         if let Either::Right(()) = either(write.take_answer(timer), late).await {
             break;

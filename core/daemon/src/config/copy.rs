@@ -80,7 +80,10 @@ pub fn list_uncopied(own: &StoreOptions, theirs: Option<&StoreOptions>) -> Vec<S
         let [here, there] = [own, theirs].map(|options| describe_value(name, options.get(name)));
         let advice = match (own.get(name), is_optional) {
             (Some(_), _) => "This node keeps its own value.",
-            (None, true) => "If this node is to serve HTTPS, copy that section by hand.",
+            (None, true) if name.starts_with("[tls") => {
+                "If this node is to serve HTTPS, copy that section by hand."
+            }
+            (None, true) => "Unless this node can do without it, set it by hand.",
             (None, false) if matches!(sharing, Sharing::Copied(..)) => {
                 "Unless that is intended, set it by hand, and restart this node."
             }
@@ -225,6 +228,7 @@ mod tests {
             ("max_retention_days", "30"),
             ("[[webhook]] name", "photos"),
             ("alert_command", "set"),
+            ("trusted_proxies", "set"),
             ("data_dir", "/elsewhere"),
         ]);
         let text = format!("{DIRS}max_retention_days = 9\n");
@@ -233,6 +237,7 @@ mod tests {
         for part in ["30 at the inviting node, and 9 here", "photos", "alert_command", "data_dir"] {
             assert!(notes.contains(part), "{notes}");
         }
+        assert!(notes.contains("trusted_proxies is set at the inviting node"), "{notes}");
         assert!(list_uncopied(&theirs, None)[0].contains("allow_public_access"));
     }
 

@@ -22,7 +22,7 @@ const GARAGE_KEYS: [(&str, &str); 26] = [
     ("kubernetes_skip_crd", "use bootstrap_peers"),
     ("disable_scrub", "remove it; to limit the scrub, see `mews settings scrub-hours`"),
     ("use_local_tz", "remove it; lifecycle rules run after midnight UTC"),
-    ("allow_punycode", "remove it; bucket names cannot begin with xn--"),
+    ("allow_punycode", "remove it; bucket names may always begin with xn--"),
     ("rpc_bind_outgoing", "remove it; the system chooses the address of outgoing connections"),
     ("rpc_public_addr_subnet", "use rpc_public_addr"),
     ("rpc_timeout_msec", "remove it; the timeouts between nodes cannot be configured"),

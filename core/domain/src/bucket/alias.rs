@@ -16,6 +16,7 @@ use super::{
     create::{is_deleted, read_alias},
     get, get_existing,
 };
+use crate::bucket::find::RowSource;
 use crate::{Error, key, limits::ALIASES_MAX};
 
 /// The alias row and the bucket row that set or remove an alias at this stamp.
@@ -124,7 +125,9 @@ pub async fn resolve_local(
     key: &AccessKeyRow,
     name: &str,
 ) -> Result<Option<BucketId>, PeerError> {
-    let buckets = get_existing(cx, key.resolve_local_alias(name).into_iter().collect()).await?;
+    let buckets =
+        get_existing(cx, RowSource::Quorum, key.resolve_local_alias(name).into_iter().collect())
+            .await?;
     Ok(buckets.into_keys().next())
 }
 
@@ -174,7 +177,8 @@ pub async fn remove_local(cx: &Cx, id: BucketId, key_id: &str, name: &str) -> Re
 async fn check_not_last_alias(cx: &Cx, id: BucketId) -> Result<BucketRow, Error> {
     let row = get(cx, id).await?;
     let mut local = 0;
-    key::visit_all(cx, &mut |_, key| local += key.local_aliases(id).count()).await?;
+    key::visit_all(cx, RowSource::Quorum, &mut |_, key| local += key.local_aliases(id).count())
+        .await?;
     if row.global_aliases().count() + local > 1 { Ok(row) } else { Err(Error::LastAlias) }
 }
 

@@ -6,7 +6,12 @@ use mews_base::{
     id::{BucketId, Position},
     time::Instant,
 };
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{
+    effect::PeerError,
+    quorum::{self, ConfirmedRows},
+    task::Cx,
+    view::{AccessRows, View},
+};
 use mews_store::{
     Guard, Stored, Table,
     table::{
@@ -14,6 +19,7 @@ use mews_store::{
         access::{
             AccessKeyRow, AliasRow, BucketRow, Permissions, PrefixPermissions, is_internal_alias,
         },
+        merge::Row,
     },
 };
 
@@ -22,6 +28,7 @@ use crate::{
     data::Target,
     index,
     notification::EventContext,
+    pager::ScanSource,
     recent_cache::RecentCache,
 };
 
@@ -128,6 +135,37 @@ pub enum RowSource {
 }
 
 impl RowSource {
+    /// The source for a request that only reads buckets, their settings or keys. A side without a
+    /// majority that may serve uploads by its own rows answers such a request by them too. No edit
+    /// or job may use this: an edit would be stored on a minority, and a job would take an absent
+    /// row for proof.
+    pub fn for_reader(view: &View) -> Self {
+        if view.access_rows == AccessRows::CutOff { Self::Local } else { Self::Quorum }
+    }
+
+    /// A row, also a deleted one.
+    pub async fn get_row<R: Row>(self, cx: &Cx, key: &[u8]) -> Result<Option<R>, PeerError> {
+        Ok(table::decode_optional(R::TABLE, self.get(cx, R::TABLE, key.to_vec()).await?)?)
+    }
+
+    pub fn to_scan(self, view: &View) -> ScanSource {
+        match self {
+            Self::Local => ScanSource::Node(view.node),
+            Self::Quorum => ScanSource::Majority,
+        }
+    }
+
+    /// Reads a whole table.
+    pub(crate) async fn open_rows<R: Row>(
+        self,
+        cx: &Cx,
+    ) -> Result<ConfirmedRows<'_, R>, PeerError> {
+        match self {
+            Self::Local => Ok(ConfirmedRows::open_own_copy(cx)),
+            Self::Quorum => ConfirmedRows::open(cx).await,
+        }
+    }
+
     pub async fn get(
         self,
         cx: &Cx,
@@ -137,7 +175,7 @@ impl RowSource {
         Ok(self.get_all(cx, vec![(table, key)]).await?.into_iter().next().flatten())
     }
 
-    pub(crate) async fn get_all(
+    pub async fn get_all(
         self,
         cx: &Cx,
         keys: Vec<(Table, Vec<u8>)>,

@@ -25,6 +25,7 @@ use mews_store::{
     },
 };
 
+use self::find::RowSource;
 use crate::{Error, key};
 
 /// The global aliases, oldest first. Lists name a bucket by its first alias, which a new one must
@@ -38,9 +39,10 @@ pub fn list_aliases_by_age(row: &BucketRow) -> Vec<String> {
 /// Passes each bucket to `visit`, in the order of their IDs. Keeps only a page of rows in memory.
 pub async fn visit_all(
     cx: &Cx,
+    source: RowSource,
     visit: &mut (dyn FnMut(BucketId, BucketRow) + Send),
 ) -> Result<(), PeerError> {
-    let mut rows = quorum::ConfirmedRows::<BucketRow>::open(cx).await?;
+    let mut rows = source.open_rows::<BucketRow>(cx).await?;
     while let Some((id, row)) = rows.next_row().await? {
         if let Some(id) = BucketId::from_slice(&id)
             && !row.deleted
@@ -54,11 +56,12 @@ pub async fn visit_all(
 /// Omits missing and deleted buckets.
 pub async fn get_existing(
     cx: &Cx,
+    source: RowSource,
     ids: Vec<BucketId>,
 ) -> Result<BTreeMap<BucketId, BucketRow>, PeerError> {
     let keys = ids.iter().map(|id| (Table::Bucket, id.0.to_vec())).collect();
     let mut buckets = BTreeMap::new();
-    for (id, value) in ids.into_iter().zip(quorum::get_confirmed(cx, keys).await?) {
+    for (id, value) in ids.into_iter().zip(source.get_all(cx, keys).await?) {
         let Some(value) = value else { continue };
         let row: BucketRow = table::decode(Table::Bucket, &value).map_err(PeerError::Store)?;
         if !row.deleted {
@@ -70,6 +73,17 @@ pub async fn get_existing(
 
 pub async fn get(cx: &Cx, id: BucketId) -> Result<BucketRow, Error> {
     require_live(id, quorum::get_confirmed_row(cx, &id.0).await?)
+}
+
+/// [`get`] for a request that [only reads](RowSource::for_reader). Only a majority proves that a
+/// bucket is absent.
+pub async fn get_for_reader(cx: &Cx, id: BucketId) -> Result<BucketRow, Error> {
+    if RowSource::for_reader(cx.view()) == RowSource::Local
+        && let Ok(row) = require_live(id, RowSource::Local.get_row(cx, &id.0).await?)
+    {
+        return Ok(row);
+    }
+    get(cx, id).await
 }
 
 /// Writes changed rules for object writes to a write quorum of each shard. From then on, no write
@@ -100,6 +114,16 @@ pub async fn resolve_alias(cx: &Cx, name: &str) -> Result<BucketId, Error> {
     id.ok_or_else(|| Error::NoSuchBucket(name.to_owned()))
 }
 
+/// The bucket of this global alias on a side that [reads by its own rows](RowSource::for_reader).
+/// `None` if a majority must be asked.
+pub async fn resolve_own_alias(cx: &Cx, name: &str) -> Result<Option<BucketId>, PeerError> {
+    if RowSource::for_reader(cx.view()) == RowSource::Quorum || is_internal_alias(name) {
+        return Ok(None);
+    }
+    let alias: Option<AliasRow> = RowSource::Local.get_row(cx, name.as_bytes()).await?;
+    Ok(alias.and_then(|alias| alias.bucket.value))
+}
+
 /// Finds a bucket by its global alias, or else by a unique local alias or ID prefix.
 pub async fn find(cx: &Cx, text: &str) -> Result<BucketId, Error> {
     match resolve_alias(cx, text).await {
@@ -107,9 +131,12 @@ pub async fn find(cx: &Cx, text: &str) -> Result<BucketId, Error> {
         found => return found,
     }
     let mut named = BTreeSet::new();
-    key::visit_all(cx, &mut |_, key| named.extend(key.resolve_local_alias(text))).await?;
+    key::visit_all(cx, RowSource::Quorum, &mut |_, key| {
+        named.extend(key.resolve_local_alias(text))
+    })
+    .await?;
     let mut found = Vec::new();
-    visit_all(cx, &mut |id, _| {
+    visit_all(cx, RowSource::Quorum, &mut |id, _| {
         if named.contains(&id) || id.to_string().starts_with(text) {
             found.push(id);
         }

@@ -46,7 +46,7 @@ pub fn append_suffix(name: &str, suffix: &str) -> String {
     format!("{}{suffix}", stem.trim_end_matches(['.', '-']))
 }
 
-const RESERVED_PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
+const RESERVED_PREFIXES: [&str; 2] = ["sthree-", "amzn-s3-demo-"];
 const RESERVED_SUFFIXES: [&str; 5] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
 
 fn find_broken_rule(name: &str) -> Option<&'static str> {
@@ -116,7 +116,7 @@ mod tests {
             "a.-b",
             "a-.b",
             "192.168.0.1",
-            "xn--abc",
+            "sthree-abc",
             "abc-s3alias",
             "abc--x-s3",
             "a b",

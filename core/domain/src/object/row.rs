@@ -368,6 +368,12 @@ impl WriteAttempt {
         Self { version, date, superseded: tried.map(|tried| tried.version) }
     }
 
+    /// The same attempt, for a row that is written long after its version was chosen.
+    #[must_use]
+    pub fn date_now(self, cx: &Cx) -> Self {
+        Self { date: Some(cx.view().corrected_time(cx.now()).date()), ..self }
+    }
+
     /// The outcome of its success.
     fn outcome(self) -> WriteOutcome {
         WriteOutcome::Done(self.version, self.date.unwrap_or(self.version.stamp().wall()))

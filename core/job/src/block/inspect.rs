@@ -126,9 +126,9 @@ pub async fn queue_retry(cx: &Cx, blocks: &[Hash]) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// Stops counting lost blocks that no object contains. Their references may outlive the objects by
-/// a month, and must stay: a node that was declared lost may return with both an object and its
-/// blocks.
+/// Stops counting lost blocks that only locked versions contain, or no object. Their references may
+/// outlive the objects by a month, and must stay: a node that was declared lost may return with
+/// both an object and its blocks.
 pub async fn give_up(cx: &Cx, blocks: &[Hash]) -> Result<(), PeerError> {
     let mut ops = Vec::new();
     for row_key in blocks.iter().map(|block| key::block_count(*block)) {

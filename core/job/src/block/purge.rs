@@ -56,8 +56,13 @@ pub struct Purge {
     pub more: bool,
     /// The blocks that no object contains any more.
     pub unneeded: Vec<Hash>,
+    /// The blocks that only locked versions still contain.
+    pub locked: Vec<Hash>,
     /// In a preview, some of the objects and uploads.
     pub names: Vec<VersionName>,
+    /// In a preview, some of the locked versions.
+    pub locked_names: Vec<VersionName>,
+    pub locked_versions: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -98,8 +103,12 @@ struct ShardPurge {
     objects: u64,
     uploads: u64,
     names: Vec<VersionName>,
-    /// The data of objects and uploads that stay, because they are locked or have just changed.
-    left: Vec<VersionId>,
+    locked_names: Vec<VersionName>,
+    locked_versions: u64,
+    /// The data of the versions that stay, because they are locked.
+    locked: Vec<VersionId>,
+    /// The data of the objects and uploads that stay, because they have just changed.
+    changed: Vec<VersionId>,
 }
 
 /// Why a block does not count as lost.
@@ -162,19 +171,25 @@ async fn run_purge(cx: &Cx, blocks: &[Hash], mut mode: Mode) -> Result<Purge, Pe
         }
     }
     let mut purge = Purge::default();
-    let mut left = BTreeSet::new();
+    let (mut locked, mut changed) = (BTreeSet::new(), BTreeSet::new());
     for shard in flow::try_join_weighted(shards).await? {
         purge.objects += shard.objects;
         purge.uploads += shard.uploads;
+        purge.locked_versions += shard.locked_versions;
         purge.names.extend(shard.names);
-        left.extend(shard.left);
+        purge.locked_names.extend(shard.locked_names);
+        locked.extend(shard.locked);
+        changed.extend(shard.changed);
     }
     for (block, References { owned, unknown, more }) in blocks.iter().zip(references) {
-        purge.references += owned.iter().filter(|(_, data)| !left.contains(data)).count() as u64;
+        let has_any = |kept: &BTreeSet<_>| owned.iter().any(|(_, data)| kept.contains(data));
+        let is_purged = |data| !locked.contains(data) && !changed.contains(data);
+        purge.references += owned.iter().filter(|(_, data)| is_purged(data)).count() as u64;
         purge.unknown += unknown;
         purge.more |= more;
-        if !more && unknown == 0 && owned.iter().all(|(_, data)| !left.contains(data)) {
-            purge.unneeded.push(*block);
+        if !more && unknown == 0 && !has_any(&changed) {
+            let list = if has_any(&locked) { &mut purge.locked } else { &mut purge.unneeded };
+            list.push(*block);
         }
     }
     Ok(purge)
@@ -205,21 +220,21 @@ async fn purge_shard(
     mode: Mode,
 ) -> Result<ShardPurge, PeerError> {
     let mut purge = ShardPurge::default();
-    let mut rows = Vec::new();
+    let (mut rows, mut locked) = (Vec::new(), Vec::new());
     for row in find_affected_rows(cx, position, data).await? {
         match &row.object {
             // The row that keeps this version follows, and only that has the present lock. Once it
             // is deleted, an older version may become current again.
             Some(object) if !key::is_version(&row.key) && object.slot.is_some() => {}
-            Some(object) if is_locked(cx, object).await? => purge.left.extend(row.data),
+            Some(object) if is_locked(cx, object).await? => locked.push(row),
             Some(_) | None => rows.push(row),
         }
     }
     let are_purged = match mode {
         Mode::Preview(names_max) => {
-            let named = &rows[..rows.len().min(names_max)];
-            let names = named.iter().map(|row| name_version(cx, row.table(), &row.key)).collect();
-            purge.names = flow::try_join_bounded(names).await?.into_iter().flatten().collect();
+            purge.names = name_rows(cx, &rows, names_max).await?;
+            let names_left = names_max.saturating_sub(rows.len());
+            purge.locked_names = name_rows(cx, &locked, names_left).await?;
             vec![true; rows.len()]
         }
         Mode::Delete => {
@@ -232,10 +247,22 @@ async fn purge_shard(
             Some(_) if is_purged => purge.objects += 1,
             None if is_purged => purge.uploads += 1,
             // The row has changed, so its blocks may still be in use, as after a completion.
-            Some(_) | None => purge.left.extend(row.data),
+            Some(_) | None => purge.changed.extend(row.data),
         }
     }
+    purge.locked_versions = locked.len() as u64;
+    purge.locked.extend(locked.into_iter().flat_map(|row| row.data));
     Ok(purge)
+}
+
+async fn name_rows(
+    cx: &Cx,
+    rows: &[AffectedRow],
+    names_max: usize,
+) -> Result<Vec<VersionName>, PeerError> {
+    let names = rows.iter().take(names_max).map(|row| name_version(cx, row.table(), &row.key));
+    let names = flow::try_join_bounded(names.collect()).await?;
+    Ok(names.into_iter().flatten().collect())
 }
 
 async fn find_affected_rows(

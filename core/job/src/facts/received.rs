@@ -67,7 +67,8 @@ pub(crate) struct Received {
 
 impl Received {
     pub fn includes(self, row: &ObjectRow) -> bool {
-        // A row has a date if its writer saw that the majority's clocks were far ahead.
+        // A row has a date if its writer saw that the majority's clocks were far ahead, or after
+        // a long copy.
         self.includes_stamp(row.stamp()) && row.date.unwrap_or_default() < self.until
     }
 

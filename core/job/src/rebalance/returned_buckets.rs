@@ -80,17 +80,15 @@ pub(super) async fn settle_buckets(cx: &Cx, received: Received) -> Result<(), Pe
     settle_local_aliases(cx, received).await
 }
 
-/// If the holders have new objects in a bucket that only this node has deleted, replaces that
-/// deletion by one of the objects that both sides knew.
+/// Replaces the deletion of a bucket that only this node has deleted by one of the objects that
+/// both sides knew. That is done even if the holders have no new object in it, because a client may
+/// write one at any moment.
 async fn limit_deletion(
     cx: &Cx,
     id: BucketId,
     bucket: &BucketRow,
     received: Timestamp,
 ) -> Result<(), PeerError> {
-    if !has_new_objects(cx, id, bucket, received).await? {
-        return Ok(());
-    }
     for mut pager in scan_shards(cx, id, bucket) {
         while let Some(page) = pager.next_page().await? {
             let mut rows = list_undeleted(cx, page).await?;
@@ -107,12 +105,37 @@ async fn limit_deletion(
             rest_after_page(&pager, WorkKind::Maintenance).await;
         }
     }
-    commit_local(cx, vec![remove_op(Table::Bucket, id.0.to_vec()), Op::merge(id.0, bucket)])
-        .await?;
     let name = bucket.find_last_name().map_or_else(|| id.to_string(), str::to_owned);
-    let change = "it was deleted on this node, but stays with the new objects of the other nodes";
+    let mut row = bucket.clone();
+    let mut ops = vec![remove_op(Table::Bucket, id.0.to_vec())];
+    // If this side has created another bucket of the same name, an emptied one must not take that
+    // name back. The commit below has both changes, because a repetition would not get here again.
+    let reused = list_reused_names(cx, id, bucket).await?;
+    if !reused.is_empty() && !has_new_objects(cx, id, bucket, received).await? {
+        for (name, lost_at) in reused {
+            ops.extend(plan_new_name(cx, (id, &mut row), &name, lost_at).await?);
+        }
+    }
+    ops.push(Op::merge(id.0, &row));
+    commit_local(cx, ops).await?;
+    let change = "it was deleted on this node, but stays with any new objects of the other nodes";
     record_bucket_change(cx, (id, &name), change);
     Ok(())
+}
+
+/// The names of a bucket that this node has given to another one, each with the stamp of that.
+async fn list_reused_names(
+    cx: &Cx,
+    id: BucketId,
+    bucket: &BucketRow,
+) -> Result<Vec<(String, Stamp)>, PeerError> {
+    let mut reused = Vec::new();
+    for name in bucket.global_aliases() {
+        let alias = get_row::<AliasRow>(cx, Table::Alias, name.as_bytes()).await?;
+        let alias = alias.filter(|it| it.bucket.value.is_some_and(|other| other != id));
+        reused.extend(alias.map(|it| (name.to_owned(), it.bucket.at.max(bucket.aliases[name].at))));
+    }
+    Ok(reused)
 }
 
 async fn has_new_objects(
@@ -195,26 +218,37 @@ async fn replace_lost_names(cx: &Cx, id: BucketId, mut row: BucketRow) -> Result
         if alias.value == Some(id) || alias.at < row.aliases[&name].at {
             continue;
         }
-        let new_name = build_new_name(&name, id);
-        let ours = get_row::<AliasRow>(cx, Table::Alias, new_name.as_bytes()).await?;
-        let theirs = read_one::<AliasRow>(cx, new_name.as_bytes()).await?;
-        let former = ours.into_iter().chain(theirs).reduce(Row::merge).map(|it| it.bucket);
-        let former = former.unwrap_or_default();
-        if former.value.is_some_and(|other| other != id) {
-            let change = format!(
-                "other buckets have its name and {new_name}; name the bucket {id} with mews bucket \
-                 alias"
-            );
-            record_bucket_change(cx, (id, &name), &change);
-            continue;
+        if let Some(op) = plan_new_name(cx, (id, &mut row), &name, alias.at).await? {
+            commit_local(cx, vec![Op::merge(id.0, &row), op]).await?;
         }
-        let at = Stamp(alias.at.max(former.at).0.saturating_add(1));
-        row.aliases.insert(name.clone(), Lww { at, value: false });
-        row.aliases.insert(new_name.clone(), Lww { at, value: true });
-        let alias = AliasRow { bucket: Lww { at, value: Some(id) } };
-        commit_local(cx, vec![Op::merge(id.0, &row), Op::merge(new_name.as_str(), &alias)]).await?;
-        let change = format!("another bucket has taken its name, so it is now called {new_name}");
-        record_bucket_change(cx, (id, &name), &change);
     }
     Ok(())
+}
+
+/// Replaces `name` in the bucket's row, and returns the change for the alias of its new name.
+/// `None` if that name is taken too. The bucket has lost its name at the stamp `lost_at`.
+async fn plan_new_name(
+    cx: &Cx,
+    (id, row): (BucketId, &mut BucketRow),
+    name: &str,
+    lost_at: Stamp,
+) -> Result<Option<Op>, PeerError> {
+    let new_name = build_new_name(name, id);
+    let ours = get_row::<AliasRow>(cx, Table::Alias, new_name.as_bytes()).await?;
+    let theirs = read_one::<AliasRow>(cx, new_name.as_bytes()).await?;
+    let former = ours.into_iter().chain(theirs).reduce(Row::merge).map_or_default(|it| it.bucket);
+    if former.value.is_some_and(|other| other != id) {
+        let change = format!(
+            "other buckets have its name and {new_name}; name the bucket {id} with mews bucket \
+             alias"
+        );
+        record_bucket_change(cx, (id, name), &change);
+        return Ok(None);
+    }
+    let at = Stamp(lost_at.max(former.at).0.saturating_add(1));
+    row.aliases.insert(name.to_owned(), Lww { at, value: false });
+    row.aliases.insert(new_name.clone(), Lww { at, value: true });
+    let change = format!("another bucket has taken its name, so it is now called {new_name}");
+    record_bucket_change(cx, (id, name), &change);
+    Ok(Some(Op::merge(new_name.as_str(), &AliasRow { bucket: Lww { at, value: Some(id) } })))
 }

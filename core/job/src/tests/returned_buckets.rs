@@ -207,7 +207,7 @@ fn a_local_alias_that_only_one_side_has_changed_gets_no_second_name() {
 }
 
 #[test]
-fn a_bucket_that_only_the_returning_node_has_deleted_or_created_again_is_deleted() {
+fn a_bucket_that_only_the_returning_node_has_deleted_is_emptied_and_yields_a_reused_name() {
     for has_receipts in [false, true] {
         let mut disaster = Disaster::new();
         disaster.put("/scans", "");
@@ -221,9 +221,12 @@ fn a_bucket_that_only_the_returning_node_has_deleted_or_created_again_is_deleted
         disaster.put("/scans/a", "unseen");
         disaster.continue_alone();
         disaster.hand_over(0);
-        assert_eq!(disaster.get("/bucket"), None);
+        assert_eq!(disaster.get("/bucket/old"), None);
+        // A write that races with the hand-over still finds its bucket.
+        disaster.put("/bucket/late", "late");
         assert_eq!(disaster.get("/scans/a").unwrap(), "unseen");
-        assert_eq!(list_names(&disaster).len(), 1);
+        let [_, _, (former, id)] = &list_names(&disaster)[..] else { panic!("three names") };
+        assert_eq!(*former, format!("scans-{:.8}", id.to_string()));
     }
 }
 

@@ -25,6 +25,7 @@ use mews_domain::{
     object::row::StoredObject,
     policy::{self, BucketPolicy, Budget, Decision, action},
 };
+use mews_store::table::object::ObjectRow;
 use mews_store::{
     Table,
     table::{
@@ -221,22 +222,23 @@ impl AccessCheck<'_> {
         }
     }
 
-    /// Whether the sender of a listing may read these tags of a listed object. Fails if the policy
-    /// cannot be decided, because the client would take the object for untagged.
-    pub(super) fn may_read_tags(
+    /// Whether the sender of a listing may do `op` on a listed object. Fails if the policy takes
+    /// too many steps, because the object would otherwise seem to lack its tags or metadata.
+    pub(super) fn may_read_listed(
         &self,
-        key: &[u8],
-        version: Option<Version>,
-        tags: &Tags,
+        op: Operation,
+        (key, version): (&[u8], Option<Version>),
+        row: &ObjectRow,
     ) -> Result<bool, S3Error> {
-        let read =
-            AccessCheck { op: Operation::GetObjectTagging, key: Some(key), version, ..*self };
-        let existing = KnownTags::Read(Some(tags));
+        let read = AccessCheck { op, key: Some(key), version, ..*self };
+        let existing = KnownTags::Read(Some(&row.attrs.tags.value));
         let document = KnownTags::Read(None);
         match read.evaluate_policy(existing, document) {
             Decision::Allow => Ok(true),
             Decision::Deny => Ok(false),
-            Decision::NoMatch | Decision::NeedsTags => Ok(read.is_granted()),
+            Decision::NoMatch | Decision::NeedsTags => {
+                Ok(read.is_granted() || others::object_acl_allows(&read, row.attrs.acl.value))
+            }
             Decision::OverBudget => {
                 Err(read.denied_error(Decision::OverBudget, existing, document))
             }

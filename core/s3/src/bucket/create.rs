@@ -5,6 +5,7 @@
 use mews_base::id::BucketId;
 use mews_cluster::{quorum, task::Cx};
 use mews_domain as domain;
+use mews_domain::bucket::find::RowSource;
 use mews_domain::{
     bucket::{
         create::{CreateOutcome, NewBucket, NewOwner, NewSettings},
@@ -67,8 +68,8 @@ pub async fn create_bucket(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> 
     if let Some(bucket) = &call.bucket {
         let is_local_alias = signer.key.resolve_local_alias(bucket_name) == Some(bucket.id);
         // A key that may not create buckets must not become an owner if the bucket has just been
-        // deleted.
-        if is_local_alias || !signer.key.create_bucket.value {
+        // deleted. Without a majority, no bucket can be created, but clients go on to upload.
+        if is_local_alias || !signer.key.create_bucket.value || cx.view().lacks_majority() {
             return handle_name_taken(cx, call, Some(bucket.id), settings).await;
         }
     } else {
@@ -203,10 +204,11 @@ async fn describe_missing_setting(
     id: BucketId,
     wanted: NewSettings<'_>,
 ) -> Result<Option<&'static str>, S3Error> {
+    let source = RowSource::for_reader(cx.view());
     // Clients send `private` by default, also for a bucket that its owner has made public.
     let wants_acl = wanted.acl != Acl::Private;
     if wanted.lock || wants_acl {
-        let row: BucketRow = quorum::get_confirmed_row(cx, &id.0).await?.unwrap_or_default();
+        let row: BucketRow = source.get_row(cx, &id.0).await?.unwrap_or_default();
         if wanted.lock && row.lock.value.is_none() {
             return Ok(Some(
                 "Your bucket already exists, but without object lock. Its owner can enable that \
@@ -222,7 +224,7 @@ async fn describe_missing_setting(
     }
     if let Some((setting, tags)) = wanted.document {
         let row_key = table::key::setting(id, setting);
-        let row: Option<SettingRow> = quorum::get_confirmed_row(cx, &row_key).await?;
+        let row: Option<SettingRow> = source.get_row(cx, &row_key).await?;
         let stored = row.and_then(|row| row.document.value);
         if !tagging::contains_all(stored.as_deref(), tags)? {
             return Ok(Some(

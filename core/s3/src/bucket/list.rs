@@ -5,8 +5,9 @@
 use std::collections::BTreeSet;
 
 use mews_base::{date, time::Timestamp};
-use mews_cluster::{quorum, task::Cx};
+use mews_cluster::task::Cx;
 use mews_domain::bucket;
+use mews_domain::bucket::find::RowSource;
 use mews_store::table::access::{AccessKeyRow, Permissions};
 use serde::Serialize;
 
@@ -51,15 +52,15 @@ struct BucketEntryXml {
 /// Lists the buckets for which the request's key has a permission, sorted by name.
 pub async fn list_buckets(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let query = &call.request.query;
-    let region = &cx.view().config.region;
+    let config = &cx.view().config;
+    // Unless the region is strict, each bucket is in every region.
+    let region = query.get("bucket-region").unwrap_or(&config.region);
     let limit = parse_max_buckets(call)?;
     let prefix = query.get("prefix").unwrap_or_default();
     let after = query.get("continuation-token").filter(|text| !text.is_empty());
     let after = after.map(|text| token::decode_token("buckets", text)).transpose()?;
-    let mut buckets = match query.get("bucket-region") {
-        Some(asked) if asked != region => Vec::new(),
-        Some(_) | None => list_accessible(cx, call).await?,
-    };
+    let is_elsewhere = config.region_strict && region != config.region;
+    let mut buckets = if is_elsewhere { Vec::new() } else { list_accessible(cx, call).await? };
     buckets.sort();
     let names = buckets.iter().map(|(name, _)| name.as_str());
     addressing::check_list_buckets(&call.request, &cx.view().config, names)?;
@@ -77,7 +78,7 @@ pub async fn list_buckets(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
         bucket_arn: super::format_arn(&name),
         name,
         creation_date: date::to_iso8601(date::round_to_second(created)),
-        bucket_region: region.cloned(),
+        bucket_region: region.map(str::to_owned),
     };
     let document = ListBucketsXml {
         owner: OwnerXml::of(call),
@@ -97,12 +98,14 @@ fn parse_max_buckets(call: &S3Call) -> Result<usize, S3Error> {
 
 async fn list_accessible(cx: &Cx, call: &S3Call) -> Result<Vec<(String, Timestamp)>, S3Error> {
     // This node's copies of the key and of the buckets may be stale.
-    let key = quorum::get_confirmed_row(cx, call.signer().id.as_bytes()).await?;
+    let key = RowSource::for_reader(cx.view()).get_row(cx, call.signer().id.as_bytes()).await?;
     let key: &AccessKeyRow = key.as_ref().unwrap_or(&call.signer().key);
     let granted = key.buckets.iter().filter(|(_, granted)| granted.value != Permissions::default());
     let by_prefix = key.prefixes.iter().filter(|(_, granted)| !granted.value.is_empty());
     let ids: BTreeSet<_> = granted.map(|(id, _)| *id).chain(by_prefix.map(|(id, _)| *id)).collect();
-    let live = bucket::get_existing(cx, ids.into_iter().collect()).await?;
+    let live =
+        bucket::get_existing(cx, RowSource::for_reader(cx.view()), ids.into_iter().collect())
+            .await?;
     let mut buckets = Vec::new();
     for (id, row) in &live {
         // A local alias of the key hides the same name of another bucket.

@@ -47,7 +47,6 @@ pub(crate) struct BucketOwnership;
 impl Setting for BucketOwnership {
     type Value = Option<Ownership>;
     type Row = BucketRow;
-    const NEEDS_DIGEST: bool = false;
     const UNSET_ERROR: Option<(Code, &str)> = Some((
         Code::OwnershipControlsNotFoundError,
         "The bucket ownership controls were not found",

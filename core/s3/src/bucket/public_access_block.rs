@@ -33,7 +33,6 @@ pub(crate) struct BucketPublicAccess;
 impl Setting for BucketPublicAccess {
     type Value = Option<PublicAccessBlock>;
     type Row = BucketRow;
-    const NEEDS_DIGEST: bool = false;
     const UNSET_ERROR: Option<(Code, &str)> = Some((
         Code::NoSuchPublicAccessBlockConfiguration,
         "The public access block configuration was not found",

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use mews_base::{id::Hash, time::Timestamp};
 use mews_cluster::{quorum, task::Cx};
+use mews_domain::bucket::find::RowSource;
 use mews_domain::{
     bucket::{
         enforce_rules,
@@ -31,8 +32,6 @@ pub(crate) trait Setting {
     type Row: SettingsRow;
     /// The name in the keys of [`SettingRow`].
     const NAME: &str = "";
-    /// Whether a document without a checksum is refused.
-    const NEEDS_DIGEST: bool = true;
     const PUT_STATUS: u16 = 200;
     /// A header field of the responses of GET and PUT.
     const RESPONSE_HEADER: Option<(&str, &str)> = None;
@@ -105,7 +104,7 @@ impl SettingsRow for SettingRow {
 /// copy may lag behind.
 pub async fn get<S: Setting>(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let bucket = call.bucket();
-    let row = quorum::get_confirmed_row(cx, &S::Row::key(bucket, S::NAME)).await?;
+    let row = RowSource::for_reader(cx.view()).get_row(cx, &S::Row::key(bucket, S::NAME)).await?;
     let mut row = S::Row::require_live(bucket, row)?;
     let value = &S::field_mut(&mut row).value;
     if let (Some((code, message)), true) = (S::UNSET_ERROR, *value == S::Value::default()) {
@@ -148,9 +147,6 @@ pub(super) fn check_revision<T: PartialEq + Serialize>(
 }
 
 pub async fn put<S: Setting>(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
-    if S::NEEDS_DIGEST {
-        call.require_digest()?;
-    }
     let document = call.read_document(cx).await?;
     store_setting::<S>(cx, call, S::parse(&document)?).await?;
     Ok(add_setting_header::<S>(Response::empty(S::PUT_STATUS)))
@@ -168,10 +164,13 @@ pub async fn delete<S: Setting>(cx: &Cx, call: &S3Call) -> Result<Response, S3Er
     Ok(Response::empty(204))
 }
 
-/// The bucket's row on a majority of the nodes.
+/// The bucket's row, for a request that [only reads](RowSource::for_reader).
 pub(crate) async fn read_bucket_row(cx: &Cx, call: &S3Call) -> Result<BucketRow, S3Error> {
     let bucket = call.bucket();
-    BucketRow::require_live(bucket, quorum::get_confirmed_row(cx, &bucket.id.0).await?)
+    BucketRow::require_live(
+        bucket,
+        RowSource::for_reader(cx.view()).get_row(cx, &bucket.id.0).await?,
+    )
 }
 
 /// Changes the bucket's row. Once this returns, every reachable node has the change.

@@ -30,7 +30,6 @@ pub(crate) struct BucketVersioning;
 impl Setting for BucketVersioning {
     type Value = Versioning;
     type Row = BucketRow;
-    const NEEDS_DIGEST: bool = false;
     const GUARDS_WRITES: bool = true;
     const UNSET_ERROR: Option<(Code, &str)> = None;
 

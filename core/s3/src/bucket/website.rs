@@ -68,7 +68,6 @@ pub(crate) struct BucketWebsite;
 impl Setting for BucketWebsite {
     type Value = Option<Website>;
     type Row = BucketRow;
-    const NEEDS_DIGEST: bool = false;
     const RENEWS_DELETION: bool = true;
     const UNSET_ERROR: Option<(Code, &str)> = Some((
         Code::NoSuchWebsiteConfiguration,

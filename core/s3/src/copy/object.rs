@@ -395,7 +395,7 @@ impl ObjectCopy<'_> {
         let head =
             EarlyHead { call, known, target: self.condition.is_none().then_some(self.target) };
         let CopiedData { list, digests, intent, .. } = early.run_long_work(cx, head, work).await?;
-        self.promised = early.take_version();
+        self.promised = early.take_version(cx);
         let new = with_digests(new, digests);
         let content = Content::Blocks(self.encrypt_checksum(&new), list);
         let ops = vec![copy::close_intent_op(position, list.data)];

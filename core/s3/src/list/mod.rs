@@ -1,7 +1,7 @@
 //! Listings of the objects of a bucket, and of their versions.
 
+mod details;
 pub mod page;
-mod tags;
 pub mod token;
 pub mod v1;
 pub mod v2;

@@ -13,7 +13,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quick_xml::escape::partial_escape;
 use serde::Serialize;
 
-use super::tags::PageTags;
+use super::details::{Details, PageDetails};
 use crate::{
     call::{OwnerXml, S3Call},
     error::S3Error,
@@ -157,7 +157,7 @@ pub(crate) fn format_entries(
     params: &ListRequest<'_>,
     listing: Listing,
     owner: Option<&OwnerXml>,
-    tags: &PageTags,
+    details: &PageDetails,
 ) -> Result<String, S3Error> {
     /// The length of an entry with a key of usual length.
     const ENTRY: usize = 320;
@@ -173,7 +173,14 @@ pub(crate) fn format_entries(
             ListEntry::Row { key, value, .. } => {
                 // The store omits tombstones.
                 if let Some(object) = ObjectSummary::decode(&value).map_err(PeerError::Store)? {
-                    push_contents(&mut contents, params, &key, &object, &owner, tags.get(&index));
+                    push_contents(
+                        &mut contents,
+                        params,
+                        &key,
+                        &object,
+                        &owner,
+                        details.get(&index),
+                    );
                 }
             }
         }
@@ -195,7 +202,7 @@ fn push_contents(
     key: &[u8],
     object: &ObjectSummary<'_>,
     owner: &str,
-    tags: Option<&String>,
+    details: Option<&Details>,
 ) {
     text.push_str("<Contents><Key>");
     // Stored keys are always UTF-8, and the strict check is the faster one.
@@ -228,7 +235,14 @@ fn push_contents(
     text.push_str("<StorageClass>");
     text.push_str(meta::parse_storage_class(object.header(meta::CLASS_HEADER)));
     text.push_str("</StorageClass>");
-    if let Some(tags) = tags {
+    if let Some(Details { metadata, .. }) = details.filter(|it| !it.metadata.is_empty()) {
+        text.push_str("<UserMetadata>");
+        for (name, value) in metadata {
+            text.extend(["<", name, ">", &partial_escape(value.as_str()), "</", name, ">"]);
+        }
+        text.push_str("</UserMetadata>");
+    }
+    if let Some(tags) = details.and_then(|it| it.tags.as_ref()) {
         text.extend(["<UserTags>", &*partial_escape(tags.as_str()), "</UserTags>"]);
     }
     text.push_str("</Contents>");

@@ -7,8 +7,8 @@ use mews_store::{ListStart, Table};
 use serde::Serialize;
 
 use super::{
+    details,
     page::{self, ListRequest},
-    tags,
 };
 use crate::{
     call::{OwnerXml, Response, S3Call},
@@ -39,15 +39,15 @@ pub async fn list_objects(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
         "" => ListStart::Start,
         marker => ListStart::After(marker.as_bytes().to_vec()),
     };
-    let listing = page::read_page(cx, call, Table::Object, &params, from).await?;
+    let mut listing = page::read_page(cx, call, Table::Object, &params, from).await?;
+    let details = details::describe_objects(cx, call, &mut listing).await?;
     let is_truncated = listing.truncated;
     // Without a delimiter, AWS omits `NextMarker`: clients use the last key.
     let next_marker = page::last_key(&listing)
         .filter(|_| is_truncated && !params.delimiter.is_empty())
         .map(|last| params.encode_key(last));
     let owner = OwnerXml::of_listing(call);
-    let tags = tags::list_object_tags(cx, call, &listing).await?;
-    let elements = page::format_entries(&params, listing, owner.as_ref(), &tags)?;
+    let elements = page::format_entries(&params, listing, owner.as_ref(), &details)?;
     // SDKs do not decode the prefix, so it is encoded only if they could not parse the document
     // otherwise.
     let prefix = match params.prefix {

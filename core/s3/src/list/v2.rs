@@ -7,8 +7,9 @@ use mews_store::{ListStart, Table};
 use serde::Serialize;
 
 use super::{
+    details,
     page::{self, ListRequest},
-    tags, token,
+    token,
 };
 use crate::{
     call::{OwnerXml, Response, S3Call},
@@ -48,15 +49,15 @@ pub(crate) async fn list_objects_v2(cx: &Cx, call: &S3Call) -> Result<Response, 
         (None, Some(key)) => ListStart::After(key.as_bytes().to_vec()),
         (None, None) => ListStart::Start,
     };
-    let listing = page::read_page(cx, call, Table::Object, &params, from).await?;
+    let mut listing = page::read_page(cx, call, Table::Object, &params, from).await?;
+    let details = details::describe_objects(cx, call, &mut listing).await?;
     let key_count = listing.entries.len();
     let is_truncated = listing.truncated;
     let next = page::last_key(&listing).filter(|_| is_truncated);
     let next_continuation_token = next.map(|last| token::encode_token(bucket_name, last));
     let wants_owner = query.get("fetch-owner").filter(|text| text.eq_ignore_ascii_case("true"));
     let owner = wants_owner.and_then(|_| OwnerXml::of_listing(call));
-    let tags = tags::list_object_tags(cx, call, &listing).await?;
-    let elements = page::format_entries(&params, listing, owner.as_ref(), &tags)?;
+    let elements = page::format_entries(&params, listing, owner.as_ref(), &details)?;
     let document = ObjectsV2Xml {
         name: bucket_name,
         prefix: params.encode_text(params.prefix),

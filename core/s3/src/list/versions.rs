@@ -26,8 +26,8 @@ use mews_store::{
 use serde::Serialize;
 
 use super::{
+    details::{self, Details},
     page::{self, CommonPrefix, ListRequest},
-    tags,
 };
 use crate::{
     call::{OwnerXml, Response, S3Call},
@@ -84,6 +84,8 @@ struct VersionXml {
     checksum_type: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     storage_class: Option<&'static str>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    user_metadata: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     user_tags: Option<String>,
 }
@@ -93,9 +95,10 @@ pub(crate) async fn list_object_versions(cx: &Cx, call: &S3Call) -> Result<Respo
     let query = &call.request.query;
     let key_marker = query.get("key-marker").unwrap_or_default();
     let version_marker = query.get("version-id-marker").unwrap_or_default();
-    let (entries, is_truncated) =
+    let (mut entries, mut is_truncated) =
         list_entries(cx, call, &params, key_marker, version_marker).await?;
-    let mut tags = tags::list_version_tags(cx, call, &entries).await?;
+    let mut details =
+        details::describe_versions(cx, call, (&mut entries, &mut is_truncated)).await?;
     let last = entries.last().filter(|_| is_truncated);
     let next_version = last.and_then(|entry| entry.version.as_ref());
     let owner = OwnerXml::of_listing(call);
@@ -106,8 +109,8 @@ pub(crate) async fn list_object_versions(cx: &Cx, call: &S3Call) -> Result<Respo
         let VersionEntry { key, version, is_latest } = entry;
         let row = version.as_ref()?;
         let owner = if row.content.meta().is_some() { &owner } else { &marker_owner };
-        let tags = tags.remove(&index);
-        Some(version_element(params.encode_key(key), row, *is_latest, owner.as_ref(), tags))
+        let details = details.remove(&index).unwrap_or_default();
+        Some(version_element(params.encode_key(key), row, *is_latest, owner.as_ref(), details))
     });
     let prefixes = entries.iter().filter(|entry| entry.version.is_none());
     let document = VersionsXml {
@@ -132,7 +135,7 @@ fn version_element(
     row: &ObjectRow,
     is_latest: bool,
     owner: Option<&OwnerXml>,
-    user_tags: Option<String>,
+    details: Details,
 ) -> VersionElement {
     let meta = row.content.meta();
     let checksum = meta.and_then(|meta| meta.checksum.as_ref());
@@ -147,7 +150,8 @@ fn version_element(
         checksum_algorithm: checksum.map(|checksum| checksum.algorithm.name()),
         checksum_type: checksum.map(|checksum| checksum.scope.name()),
         storage_class: meta.map(|meta| storage_class_of(&meta.headers)),
-        user_tags,
+        user_metadata: details.metadata,
+        user_tags: details.tags,
     };
     if meta.is_some() {
         VersionElement::Version(element)

@@ -153,7 +153,7 @@ pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<
         let encryptor = decryptor.zip(sse).map(|(decryptor, sse)| decryptor.to_encryptor(sse));
         meta.checksum = encrypt_checksum(encryptor.as_ref(), &meta.etag, meta.checksum);
         let mut write = build_write(cx, call, &upload, (meta, attrs), chosen, &stored);
-        write.promised = early.take_version();
+        write.promised = early.take_version(cx);
         let name = &call.bucket().name;
         let target = &upload.target;
         let written = match &condition {

@@ -62,7 +62,6 @@ pub(crate) async fn get_object_retention(cx: &Cx, call: &S3Call) -> Result<Respo
 }
 
 pub(crate) async fn put_object_retention(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
-    call.require_digest()?;
     let document: RetentionXml = xml::parse_strict(&call.read_document(cx).await?, "Retention")?;
     let retention = match (document.mode, document.retain_until_date) {
         (None, None) => None,
@@ -92,7 +91,6 @@ pub(crate) async fn get_object_legal_hold(cx: &Cx, call: &S3Call) -> Result<Resp
 }
 
 pub(crate) async fn put_object_legal_hold(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
-    call.require_digest()?;
     let LegalHold { status } = xml::parse_strict(&call.read_document(cx).await?, "LegalHold")?;
     let on = parse_hold(&status).ok_or_else(|| xml::malformed_error("Status must be ON or OFF"))?;
     let call = &call.authorize_as_headers(cx, &[(HOLD_HEADER, &status)])?;

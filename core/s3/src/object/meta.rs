@@ -22,7 +22,7 @@ pub const USER_METADATA_MAX: usize = 2048;
 pub const STORED_HEADERS_MAX: usize = 8192;
 
 /// The prefix of user metadata fields.
-const USER_META_PREFIX: &str = "x-amz-meta-";
+pub(crate) const USER_META_PREFIX: &str = "x-amz-meta-";
 
 /// Header fields that are stored and returned with the object, besides user metadata. `mews import`
 /// copies these.

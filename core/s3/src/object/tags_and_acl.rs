@@ -87,7 +87,6 @@ pub(crate) async fn get_object_tagging(cx: &Cx, call: &S3Call) -> Result<Respons
 }
 
 pub(crate) async fn put_object_tagging(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
-    call.require_digest()?;
     let document = call.read_document(cx).await?;
     let row = set_object_tags(cx, call, parse_tags(&document, OBJECT_TAGS_MAX)?).await?;
     Ok(version::add_read_id(Response::empty(200), &call.target(), &row))

@@ -132,6 +132,13 @@ fn check_header(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> 
             Ok(())
         }
         "x-amz-bucket-object-lock-enabled" => refused(),
+        // Each bucket's name is global, and a bucket key changes only what KMS charges.
+        "x-amz-bucket-namespace" if op == Operation::CreateBucket && text == "global" => Ok(()),
+        "x-amz-server-side-encryption-bucket-key-enabled"
+            if op.creates_object() && text.eq_ignore_ascii_case("true") =>
+        {
+            Ok(())
+        }
         "x-amz-object-ownership" => match parse_ownership(&text) {
             Some(_) => Ok(()),
             None => {

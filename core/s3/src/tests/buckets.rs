@@ -169,8 +169,11 @@ fn list_buckets_is_paginated() {
     let reply = host.send(Req::get(&target));
     assert_eq!(reply.elements("Name"), ["b-3"]);
     assert_eq!(reply.element("ContinuationToken"), None);
-    let elsewhere = host.send(Req::get("/?bucket-region=moon"));
-    assert_eq!(elsewhere.elements("Name").len(), 0);
+    for is_strict in [false, true] {
+        host.view_mut().config.region_strict = is_strict;
+        let elsewhere = host.send(Req::get("/?bucket-region=moon"));
+        assert_eq!((elsewhere.status, elsewhere.elements("Name").is_empty()), (200, is_strict));
+    }
     assert_eq!(host.send(Req::get("/?max-buckets=0")).outcome(), "400 InvalidArgument");
 }
 
@@ -214,4 +217,18 @@ fn bucket_operations_report_the_arn() {
 #[test]
 fn empty_continuation_token_lists_buckets_from_the_start() {
     assert_eq!(Host::new().send(Req::get("/?continuation-token=")).element("Name"), Some("bucket"));
+}
+
+#[test]
+fn international_name_and_headers_without_an_effect_are_accepted() {
+    let mut host = Host::new();
+    let create =
+        |value| Req::put("/xn--bcher-kva.example", "").header("x-amz-bucket-namespace", value);
+    assert_eq!(host.send(create("account-regional")).status, 501);
+    assert_eq!(host.send(create("global")).status, 200);
+    let put = Req::put("/bucket/k", "x");
+    assert_eq!(
+        host.send(put.header("x-amz-server-side-encryption-bucket-key-enabled", "true")).status,
+        200
+    );
 }

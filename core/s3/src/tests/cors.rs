@@ -100,8 +100,6 @@ fn invalid_cors_documents_are_refused() {
     let many = format!("<CORSRule>{read}</CORSRule>").repeat(101);
     let many = host.send(put_cors(&format!("<CORSConfiguration>{many}</CORSConfiguration>")));
     assert_eq!(many.outcome(), "400 InvalidRequest");
-    let unchecked = Req::put("/bucket?cors", RULES);
-    assert_eq!(host.send(unchecked).outcome(), "400 InvalidRequest");
     let none = host.send(Req::get("/bucket?cors"));
     assert_eq!(none.outcome(), "404 NoSuchCORSConfiguration");
 }

@@ -145,11 +145,11 @@ fn delete_objects_does_not_trim_keys() {
 }
 
 #[test]
-fn delete_objects_requires_a_valid_digest() {
+fn delete_objects_needs_no_digest_but_checks_one_that_is_sent() {
     let mut host = Host::new();
     let document = "<Delete><Object><Key>a</Key></Object></Delete>";
     let req = || Req::new("POST", "/bucket?delete").body(document);
-    assert_eq!(host.send(req()).outcome(), "400 InvalidRequest");
+    assert_eq!(host.send(req()).outcome(), "200");
     let checksum = req().header("x-amz-checksum-crc32", "AAAAAA==");
     assert_eq!(host.send(checksum).outcome(), "400 BadDigest");
 }

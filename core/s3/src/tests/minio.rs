@@ -144,3 +144,44 @@ fn forced_deletion_in_a_versioned_bucket_must_name_a_version() {
     assert_eq!(host.send(force_delete(&named)).outcome(), "204");
     assert_eq!(host.send(Req::get("/bucket/k")).outcome(), "404 NoSuchKey");
 }
+
+#[test]
+fn listings_have_only_the_metadata_of_objects_that_the_sender_may_read() {
+    let mut host = Host::new();
+    for key in ["open", "secret"] {
+        let put = Req::put(&format!("/bucket/{key}"), "x").header("x-amz-meta-keep-it", "a<b");
+        assert_eq!(host.send(put.header("x-amz-meta-no!name", "x")).outcome(), "200");
+    }
+    set_policy(
+        &mut host,
+        &[["Allow", "ListBucket", "bucket"], ["Allow", "GetObject", "bucket/open"]],
+    );
+    let element = "<UserMetadata><X-Amz-Meta-Keep-It>a&lt;b</X-Amz-Meta-Keep-It></UserMetadata>";
+    let mut count = |req: Req| host.send(req).text().matches(element).count();
+    assert_eq!(count(Req::get("/bucket?metadata=true").anonymous()), 1);
+    for (query, expected) in
+        [("list-type=2&metadata=true", 2), ("versions&metadata=true", 2), ("", 0)]
+    {
+        assert_eq!(count(Req::get(&format!("/bucket?{query}"))), expected, "{query}");
+    }
+}
+
+#[test]
+fn page_with_large_tags_ends_early_and_the_next_one_continues() {
+    let mut host = Host::new();
+    let tag = |number| format!("<Tag><Key>{number}</Key><Value>{}</Value></Tag>", "語".repeat(256));
+    let tags =
+        format!("<Tagging><TagSet>{}</TagSet></Tagging>", String::from_iter((0..10).map(tag)));
+    for number in 10..70 {
+        put_ok(&mut host, &format!("/bucket/{number}"), "x");
+        put_ok(&mut host, &format!("/bucket/{number}?tagging"), tags.clone());
+    }
+    for (listing, marker) in [("list-type=2", "start-after"), ("versions", "key-marker")] {
+        let path = format!("/bucket?{listing}&metadata=true");
+        let first = host.send(Req::get(&path));
+        assert!(first.element("IsTruncated") == Some("true") && first.text().len() < 1_200_000);
+        let keys = first.elements("Key");
+        let next = Req::get(&format!("{path}&{marker}={}", keys[keys.len() - 1]));
+        assert_eq!(keys.len() + list_tags(&mut host, next).len(), 60);
+    }
+}

@@ -66,10 +66,15 @@ impl PageRequest {
         }
     }
 
+    fn to_url(&self) -> rule::PageUrl<'_> {
+        let (_, query) = self.call.request.head.path_and_query();
+        rule::PageUrl { host: &self.host, key: &self.requested_key, query }
+    }
+
     async fn serve_page(&mut self, cx: &Cx) -> Result<Response, S3Error> {
         let (path, _) = self.call.request.head.path_and_query();
         self.requested_key = decode_path(path)?.split_off(1);
-        match rule::route_request(&self.website, &self.requested_key, &self.host) {
+        match rule::route_request(&self.website, self.to_url()) {
             Some(RoutingAction::Redirect { status, location }) => Ok(redirect_to(status, location)),
             Some(RoutingAction::Serve { status, key }) => {
                 self.serve_rewritten(cx, status, key).await
@@ -126,11 +131,11 @@ impl PageRequest {
             Err(error) if is_range_or_condition_error(error) => self.read_redirect(cx).await?,
             Err(_) => None,
         };
-        redirect.map_or(result, |location| Ok(redirect_to(OBJECT_REDIRECT_STATUS, location)))
+        redirect.map_or(result, Ok)
     }
 
     /// The redirect of the object, if any.
-    async fn read_redirect(&self, cx: &Cx) -> Result<Option<Vec<u8>>, S3Error> {
+    async fn read_redirect(&self, cx: &Cx) -> Result<Option<Response>, S3Error> {
         let stored = Box::pin(self.read_current_row(cx, self.call.target().key())).await?;
         let meta = stored.row.content.meta().expect("not a tombstone");
         Ok(find_redirect(&meta.headers))
@@ -169,7 +174,7 @@ impl PageRequest {
     async fn handle_error(mut self, cx: &Cx, error: S3Error, visit: &RequestLog) -> Response {
         log_error(cx, &error, visit);
         let status = error.code.status();
-        match rule::route_error(&self.website, &self.requested_key, status, &self.host) {
+        match rule::route_error(&self.website, self.to_url(), status) {
             Some(RoutingAction::Redirect { status, location }) => redirect_to(status, location),
             Some(RoutingAction::Serve { status, key }) => {
                 match self.serve_rewritten(cx, status, key).await {
@@ -215,9 +220,17 @@ pub(super) fn resolve_index(website: &Website, mut key: Vec<u8>) -> Vec<u8> {
     key
 }
 
-fn find_redirect<V: AsRef<[u8]>>(headers: &[(impl AsRef<str>, V)]) -> Option<Vec<u8>> {
-    let found = headers.iter().find(|(name, _)| name.as_ref() == REDIRECT_HEADER);
-    found.map(|(_, location)| location.as_ref().to_vec())
+/// The redirect of an object with these headers. It keeps their rules for caches, because a browser
+/// otherwise remembers the redirect for good.
+fn find_redirect<V: AsRef<[u8]>>(headers: &[(impl AsRef<str>, V)]) -> Option<Response> {
+    let find = |wanted| headers.iter().find(|(name, _)| name.as_ref() == wanted).map(|it| &it.1);
+    let mut response = redirect_to(OBJECT_REDIRECT_STATUS, find(REDIRECT_HEADER)?);
+    for name in ["cache-control", "expires"] {
+        if let Some(value) = find(name) {
+            response = response.header(name, value);
+        }
+    }
+    Some(response)
 }
 
 /// Whether the object exists, but the range or a condition of the request failed.

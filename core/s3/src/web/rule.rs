@@ -14,7 +14,7 @@ use mews_cluster::view::Ports;
 use mews_domain::website;
 use mews_http::host::normalize_name;
 use mews_store::table::access::{KeyRewrite, Protocol, RedirectAll, RoutingRule, Website};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_encode};
 
 use crate::list::page::URL_ENCODE_SET;
 
@@ -61,19 +61,36 @@ pub enum RoutingAction {
     },
 }
 
-/// The action for a key before any object is read. `key` is the decoded path without its first
-/// slash. `host` is that of the request, with its port.
-pub fn route_request(site: &Website, key: &[u8], host: &str) -> Option<RoutingAction> {
+/// The parts of a request's URL.
+#[derive(Clone, Copy)]
+pub struct PageUrl<'a> {
+    /// With its port.
+    pub host: &'a str,
+    /// The decoded path without its first slash.
+    pub key: &'a [u8],
+    pub query: Option<&'a [u8]>,
+}
+
+impl PageUrl<'_> {
+    /// The query with its question mark, or nothing.
+    fn format_query(self) -> String {
+        self.query.map_or_default(|query| format!("?{}", percent_encode(query, CONTROLS)))
+    }
+}
+
+/// The action for a request before any object is read.
+pub fn route_request(site: &Website, url: PageUrl<'_>) -> Option<RoutingAction> {
     if let Some(RedirectAll { host, protocol }) = &site.redirect_all {
-        let location = build_location(*protocol, Some(host), "", &escape_key(key));
+        let path = escape_key(url.key) + &url.format_query();
+        let location = build_location(*protocol, Some(host), "", &path);
         return Some(RoutingAction::Redirect { status: DEFAULT_REDIRECT, location });
     }
-    apply_first_match(site, key, None, host)
+    apply_first_match(site, url, None)
 }
 
 /// The action for a request that would result in this error.
-pub fn route_error(site: &Website, key: &[u8], status: u16, host: &str) -> Option<RoutingAction> {
-    apply_first_match(site, key, Some(status), host)
+pub fn route_error(site: &Website, url: PageUrl<'_>, status: u16) -> Option<RoutingAction> {
+    apply_first_match(site, url, Some(status))
 }
 
 /// Whether a rule only redirects to HTTPS. For a request over HTTPS, it would be a loop.
@@ -94,20 +111,21 @@ pub fn build_https_origin(host: &str, ports: Ports) -> String {
 
 fn apply_first_match(
     site: &Website,
-    key: &[u8],
+    url: PageUrl<'_>,
     error: Option<u16>,
-    host: &str,
 ) -> Option<RoutingAction> {
-    let fits = |rule: &&RoutingRule| rule.error == error && key.starts_with(rule_prefix(rule));
-    site.rules.iter().find(fits).map(|rule| apply_rule(rule, key, host))
+    let fits = |rule: &&RoutingRule| rule.error == error && url.key.starts_with(rule_prefix(rule));
+    site.rules.iter().find(fits).map(|rule| apply_rule(rule, url))
 }
 
 fn rule_prefix(rule: &RoutingRule) -> &[u8] {
     rule.prefix.as_deref().unwrap_or_default().as_bytes()
 }
 
-/// Applies a matching rule to a key.
-fn apply_rule(rule: &RoutingRule, key: &[u8], host: &str) -> RoutingAction {
+/// Applies a matching rule. A redirect keeps the query only where it keeps the path, because a
+/// fixed target would get the tokens of mistyped links.
+fn apply_rule(rule: &RoutingRule, url: PageUrl<'_>) -> RoutingAction {
+    let PageUrl { host, key, .. } = url;
     let rest = &key[rule_prefix(rule).len()..];
     let status = rule.status.unwrap_or(DEFAULT_REDIRECT);
     if website::is_rewrite(status) {
@@ -119,8 +137,13 @@ fn apply_rule(rule: &RoutingRule, key: &[u8], host: &str) -> RoutingAction {
         return RoutingAction::Serve { status, key };
     }
     let path = match &rule.replace {
-        None => escape_key(key),
-        Some(KeyRewrite::Prefix(text)) => escape_rule_text(text) + &escape_key(rest),
+        None => escape_key(key) + &url.format_query(),
+        Some(KeyRewrite::Prefix(text)) if text.contains(['?', '#']) => {
+            escape_rule_text(text) + &escape_key(rest)
+        }
+        Some(KeyRewrite::Prefix(text)) => {
+            escape_rule_text(text) + &escape_key(rest) + &url.format_query()
+        }
         Some(KeyRewrite::Key(text)) => escape_rule_text(text),
     };
     let location = build_location(rule.protocol, rule.host.as_deref(), host, &path);

@@ -408,3 +408,16 @@ fn rewrite_rule_serves_another_object() {
     let part = host.send_web(Req::get("/gone/x").host(SITE).header("range", "bytes=0-1"));
     assert_eq!((part.status, part.text(), part.header("last-modified")), (404, "sorry.html", None));
 }
+
+#[test]
+fn redirect_object_keeps_its_rules_for_caches_also_for_a_conditional_request() {
+    let mut host = create_site(None, &[]);
+    let put = Req::put("/bucket/latest", "").header("x-amz-website-redirect-location", "/v2");
+    put_object(&mut host, put.header("cache-control", "no-cache").header("expires", "0"));
+    let get = Req::get("/latest").host(SITE);
+    for request in [get.clone(), get.header("if-none-match", "*")] {
+        let reply = host.send_web(request);
+        let fields = ["location", "cache-control", "expires"].map(|name| reply.header(name));
+        assert_eq!((reply.status, fields), (301, ["/v2", "no-cache", "0"].map(Some)));
+    }
+}

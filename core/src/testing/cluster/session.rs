@@ -128,6 +128,13 @@ impl Session {
         }
     }
 
+    /// When the next step is due. `None` if it takes no time. Sessions that step in this order
+    /// share a clock as on a real node.
+    pub fn find_next_time(&self) -> Option<Instant> {
+        let timer = self.running.task.poll_timeout().map(|(at, _)| at);
+        timer.into_iter().chain(self.due.first_key_value().map(|((at, _), ())| *at)).min()
+    }
+
     fn handle_due_call(&mut self, cluster: &mut Cluster, at: Instant, id: EffectId) {
         let Some(mut pending) = self.calls.remove(&id) else { return };
         if pending.answer.is_some()

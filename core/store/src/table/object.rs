@@ -49,7 +49,8 @@ pub struct ObjectRow {
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
     pub written_at: Option<Stamp>,
     /// The time of the write, if its stamp is from a clock that is far behind, or had to follow one
-    /// from a clock that was far ahead. It orders nothing.
+    /// from a clock that was far ahead, or was chosen at the start of a long copy. It orders
+    /// nothing.
     #[serde(rename = "d", default, skip_serializing_if = "Option::is_none")]
     pub date: Option<Timestamp>,
     /// Set if the proposal of this row, or of one that it has replaced, was completed under a later

@@ -57,7 +57,7 @@ fn routing_rules_are_followed(binary: &Path) {
     );
     let (status, document) = get_website_config(daemon);
     assert!(status == 200 && document.contains("<ReplaceKeyPrefixWith/>"), "{document}");
-    assert_redirect(daemon, "/old/a%20page.html?x=1", 301, "/blog/a%20page.html");
+    assert_redirect(daemon, "/old/a%20page.html?x=1", 301, "/blog/a%20page.html?x=1");
     assert_redirect(daemon, "/moved/x", 301, "https://www.example.org/moved/x");
     // A rule that removes the start of a path must not lead to another host.
     assert_redirect(daemon, "/bare//evil.example/", 307, "/.///evil.example/");

@@ -8,6 +8,7 @@ use mews_store::block::pieces::LoadTarget;
 
 use super::{
     deliveries::DeliveryStep,
+    edit_turns::{EditTicket, EditedRow},
     loads::{SourceChoice, SourceQuery},
     lookups::LookupDecision,
     pace::{RestAdvice, RestQuery},
@@ -99,6 +100,30 @@ impl Command for EndTurn {
 
     fn execute(self, node: &mut Node, now: Now) {
         node.flow.uplink.end_turn(now.mono, self.0);
+    }
+}
+
+/// Asks whether an edit of this row may begin. The number is that of its last ticket.
+#[derive(Debug)]
+pub struct TakeEditTurn(pub EditedRow, pub Option<u64>);
+
+impl Command for TakeEditTurn {
+    type Answer = EditTicket;
+
+    fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
+        node.flow.edit_turns.take_turn(now.mono, self.0, self.1)
+    }
+}
+
+/// Returns the ticket with this number.
+#[derive(Debug)]
+pub struct EndEditTurn(pub EditedRow, pub u64);
+
+impl Command for EndEditTurn {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, _: Now) {
+        node.flow.edit_turns.end_turn(&self.0, self.1);
     }
 }
 

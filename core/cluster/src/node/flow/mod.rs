@@ -5,6 +5,7 @@ pub mod commands;
 mod commits;
 pub mod deliveries;
 mod demand;
+pub mod edit_turns;
 pub mod loads;
 pub mod lookups;
 pub mod pace;
@@ -20,6 +21,7 @@ use crate::{rpc::Origin, view::View};
 use commits::CommitWatch;
 use deliveries::Deliveries;
 use demand::BlockDemand;
+use edit_turns::EditTurns;
 use loads::LoadScheduler;
 use lookups::LookupLimiter;
 use pace::Pacer;
@@ -52,6 +54,7 @@ pub(super) struct FlowControl {
     shares: RequestShares,
     lookups: LookupLimiter,
     turnover: TurnoverLimiter,
+    edit_turns: EditTurns,
 }
 
 impl FlowControl {
@@ -69,6 +72,7 @@ impl FlowControl {
             shares: RequestShares::default(),
             lookups: LookupLimiter::default(),
             turnover: TurnoverLimiter::default(),
+            edit_turns: EditTurns::default(),
         }
     }
 

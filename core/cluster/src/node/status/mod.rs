@@ -299,13 +299,22 @@ impl Status {
     }
 
     /// Whether a node that was lost may have blocks of the objects that another such node holds
-    /// back. That happens with more nodes than copies.
-    pub fn may_serve_held_rows(&self, node: &NodeStatus) -> bool {
-        let is_holding = |other: &NodeStatus| {
-            other.up && other.unconfirmed_rows > 0 && self.lineage.is_left_out(other.id)
-        };
-        self.lineage.is_left_out(node.id)
-            && self.nodes.iter().any(|other| other.id != node.id && is_holding(other))
+    /// back, has yet to find, or is restoring. That happens with more nodes than copies. Once those
+    /// objects are handed over, their blocks count for [`Self::copy_progress`].
+    fn may_serve_held_rows(&self, node: &NodeStatus) -> bool {
+        let mut others = self.iter_returned_with(node);
+        others.any(|other| other.unconfirmed_rows > 0 || self.may_have_unseen_writes(other.id))
+    }
+
+    /// If this node was declared lost: the other running nodes that were, too.
+    pub fn iter_returned_with(&self, node: &NodeStatus) -> impl Iterator<Item = &NodeStatus> {
+        let id = node.id;
+        self.nodes.iter().filter(move |other| {
+            other.up
+                && other.id != id
+                && self.lineage.is_left_out(other.id)
+                && self.lineage.is_left_out(id)
+        })
     }
 
     /// Whether a node that was declared lost may have writes that the operator has not seen yet.

@@ -203,7 +203,7 @@ fn a_lost_node_that_returns_alone_adopts_the_recovery_and_is_not_drained() {
 
 #[test]
 #[ignore = "left to .ci/run"]
-fn a_lost_node_is_not_drained_while_another_one_holds_rows_back() {
+fn a_lost_node_is_not_drained_until_the_objects_of_another_one_are_complete() {
     let mut net = start_cluster(3, 5);
     [0, 1].into_iter().for_each(|host| net.stop(host));
     net.run_for(LONG);
@@ -215,16 +215,28 @@ fn a_lost_node_is_not_drained_while_another_one_holds_rows_back() {
     }
     let version = apply_layout(&mut net, 2, &[2, 3, 4], 3);
     net.run_until(SECOND * 30, |net| use_only_version(net, &[0, 1, 2, 3, 4], version));
-    for held in [0, 1] {
+    // The other node searches its rows, holds one back, and hands it over. Then a holder fetches
+    // the block of that object.
+    for (stage, has_handed_over, held, missing) in [
+        ("searching", false, 0, 0),
+        ("holding", true, 1, 0),
+        ("fetching", true, 0, 1),
+        ("complete", true, 0, 0),
+    ] {
         let mut status = net.node(2).status(net.clock(2));
         for node in &mut status.nodes {
-            node.handed_over = Some(version);
+            let is_other = node.id == host_id(1);
+            node.handed_over = (has_handed_over || !is_other).then_some(version);
+            node.unconfirmed_rows = if is_other { held } else { 0 };
             node.network.is_comparing = false;
-            node.missing.get_or_insert_default().version = version;
-            node.unconfirmed_rows = if node.id == host_id(1) { held } else { 0 };
+            let lacking = node.missing.get_or_insert_default();
+            lacking.version = version;
+            lacking.queued = if node.id == host_id(2) { missing } else { 0 };
         }
-        assert_eq!(status.is_drained(status.find_node(host_id(0)).unwrap()), held == 0);
-        assert!(!status.list_problems().iter().any(|it| it.is(code::NODE_DRAINING)));
+        let is_drained = status.is_drained(status.find_node(host_id(0)).unwrap());
+        assert_eq!(is_drained, stage == "complete", "{stage}");
+        let is_draining = status.list_problems().iter().any(|it| it.is(code::NODE_DRAINING));
+        assert_eq!(is_draining, !is_drained && held == 0, "{stage}");
     }
 }
 

@@ -174,7 +174,7 @@ impl CheckedNode<'_> {
             false => "is down and may hold data that is not replicated yet",
         };
         let has_other_problem = node.unconfirmed_rows > 0
-            || status.may_serve_held_rows(node)
+            || status.iter_returned_with(node).any(|other| other.unconfirmed_rows > 0)
             || status.keeps_spare_copies(node)
             || status.is_kept_apart(node);
         (!has_other_problem)

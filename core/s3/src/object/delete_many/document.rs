@@ -22,8 +22,7 @@ pub(super) struct DeleteRequest {
 
 impl DeleteRequest {
     pub(super) async fn read(cx: &Cx, call: &S3Call) -> Result<Self, S3Error> {
-        call.require_digest()?;
-        let document = call.read_optional_document(cx).await?;
+        let document = call.read_document(cx).await?;
         let mut request = Self::default();
         xml::for_each_element(cx, &document, "Delete", |element| request.add_element(element))
             .await?;

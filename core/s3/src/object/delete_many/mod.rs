@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use document::{DeleteEntry, DeleteRequest};
 use mews_base::id::Position;
 use mews_cluster::{
-    quorum,
+    flow, quorum,
     rpc::RPC_TIMEOUT,
     task::{Cx, PageKind},
 };
@@ -27,10 +27,6 @@ use crate::{
     error::S3Error,
     history, quota, resharding,
 };
-
-/// About the round trips of an individual deletion and its promotion. If they counted as the time
-/// of a disk, pages between distant nodes would stay small.
-const INDIVIDUAL_ROUND_TRIPS: u32 = 6;
 
 /// A delete marker that was removed or made, with its ID if the response has it.
 type MarkerId = Option<Option<String>>;
@@ -63,11 +59,18 @@ pub(crate) async fn delete_objects(cx: &Cx, call: &S3Call) -> Result<Response, S
     let (individual, plain) = plan_deletions(call, &request.objects, &refusals, is_moving);
     let results = refusals.into_iter().map(|refusal| refusal.map(Err)).collect();
     let mut run = DeletionRun { cx, call, is_moving, results, timed_out: Vec::new() };
-    run.delete_in_pages(&individual, Method::Individual).await?;
+    // Such a page is no single commit, so a smaller one would only add round trips.
+    for page in individual.chunks(flow::CONCURRENT_CALLS) {
+        run.delete_unless_timed_out(page, Method::Individual).await?;
+    }
     if !plain.is_empty() {
         let weight = plain.iter().map(|deletion| quota::weigh_tombstone(&deletion.target)).sum();
         let has_room = quota::admit_tombstones(cx, call, weight).await;
-        run.delete_in_pages(&plain, Method::Batches { has_room }).await?;
+        let rtts = plain.iter().map(|it| quorum::write_rtt(cx.view(), it.target.position));
+        let pages = split_into_pages(cx, PageKind::at_quorum("delete keys"), &plain);
+        for page in pages.with_network_time(rtts.max().unwrap_or_default()) {
+            run.delete_unless_timed_out(page, Method::Batches { has_room }).await?;
+        }
     }
     if individual.is_empty() {
         run.fail_if_all(&plain, |status| status >= 500)?;
@@ -116,33 +119,25 @@ struct DeletionRun<'a> {
 }
 
 impl DeletionRun<'_> {
-    /// Fails as soon as all entries of a page have got 503. Clients retry a failed request,
-    /// but not the entries that a response lists as errors.
-    async fn delete_in_pages(
+    /// Fails if all entries of the page get 503. Clients retry a failed request, but not the
+    /// entries that a response lists as errors.
+    async fn delete_unless_timed_out(
         &mut self,
-        deletions: &[Deletion<'_>],
+        page: &[Deletion<'_>],
         method: Method,
     ) -> Result<(), S3Error> {
-        let (work, round_trips) = match method {
-            Method::Individual => ("delete entries", INDIVIDUAL_ROUND_TRIPS),
-            Method::Batches { .. } => ("delete keys", 1),
-        };
-        let pages = split_into_pages(self.cx, PageKind::at_quorum(work), deletions);
-        let rtts = deletions.iter().map(|it| quorum::write_rtt(self.cx.view(), it.target.position));
-        for page in pages.with_network_time(rtts.max().unwrap_or_default() * round_trips) {
-            let mut sent = Vec::new();
-            for deletion in page {
-                match self.find_timeout(deletion.target.position).cloned() {
-                    Some(error) => self.set_result(deletion, &Err(error)),
-                    None => sent.push(deletion),
-                }
+        let mut sent = Vec::new();
+        for deletion in page {
+            match self.find_timeout(deletion.target.position).cloned() {
+                Some(error) => self.set_result(deletion, &Err(error)),
+                None => sent.push(deletion),
             }
-            self.run_page(&sent, method).await?;
-            // A few entries may fail for reasons of their own, and again in each retry. They must
-            // not keep the rest of the request from being sent.
-            if page.len() >= ROWS_MIN || self.results.iter().all(Option::is_some) {
-                self.fail_if_all(page, |status| status == 503)?;
-            }
+        }
+        self.run_page(&sent, method).await?;
+        // A few entries may fail for reasons of their own, and again in each retry. They must not
+        // keep the rest of the request from being sent.
+        if page.len() >= ROWS_MIN || self.results.iter().all(Option::is_some) {
+            self.fail_if_all(page, |status| status == 503)?;
         }
         Ok(())
     }

@@ -29,6 +29,33 @@ fn with_rule(rule: RoutingRule) -> Website {
     with_rules([rule])
 }
 
+fn route_request(site: &Website, key: &[u8], host: &str) -> Option<RoutingAction> {
+    super::route_request(site, PageUrl { host, key, query: None })
+}
+
+fn route_error(site: &Website, key: &[u8], status: u16, host: &str) -> Option<RoutingAction> {
+    super::route_error(site, PageUrl { host, key, query: None }, status)
+}
+
+#[test]
+fn redirect_keeps_the_query_only_where_it_keeps_the_path() {
+    let url = PageUrl { host: HOST, key: b"a", query: Some("t=é%20".as_bytes()) };
+    let prefix = |text: &str| Some(KeyRewrite::Prefix(text.to_owned()));
+    for (replace, location) in [
+        (None, "/a?t=%C3%A9%20"),
+        (prefix("new/"), "/new/a?t=%C3%A9%20"),
+        (prefix("find?key="), "/find?key=a"),
+        (prefix("#!/"), "/#!/a"),
+        (Some(KeyRewrite::Key("gone".to_owned())), "/gone"),
+    ] {
+        let site = with_rule(RoutingRule { replace, ..RoutingRule::default() });
+        assert_eq!(super::route_request(&site, url), redirect_to(301, location));
+    }
+    let redirect_all = Some(RedirectAll { host: "o.example".to_owned(), protocol: None });
+    let site = Website { redirect_all, ..Website::default() };
+    assert_eq!(super::route_request(&site, url), redirect_to(301, "//o.example/a?t=%C3%A9%20"));
+}
+
 fn redirect_to(status: u16, location: &str) -> Option<RoutingAction> {
     Some(RoutingAction::Redirect { status, location: location.to_owned() })
 }
