@@ -124,9 +124,8 @@ fn describe_rest(
 ) -> Option<String> {
     let advice = if purged.more || purged.refs_without_owner != 0 {
         "repeat this command"
-    } else if purged.blocks_purged < hashes.len() {
-        "some objects are locked, or have changed meanwhile. `mews lost` lists them. Repeat this \
-         command once their locks have ended"
+    } else if purged.blocks_purged + purged.blocks_given_up < hashes.len() {
+        "some objects have changed meanwhile. `mews lost` lists them. Repeat this command"
     } else {
         return None;
     };
@@ -153,6 +152,12 @@ fn describe_purge(client: &Client, body: &api::PurgeRequest) -> Result<String, F
     let mut more = "";
     for preview in previews.success.values() {
         preview.names.iter().for_each(|name| terminal::print_message(&terminal::escape(name)));
+        for name in &preview.locked {
+            let name = terminal::escape(name);
+            terminal::print_warning(&format!(
+                "{name} is locked and stays, but its data is given up"
+            ));
+        }
         count += preview.names.len();
         if preview.more {
             more = ", and all others that refer to one of these blocks";
@@ -202,6 +207,9 @@ fn show_purge_result(purged: api::LocalPurgeBlocksResponse) -> Page {
         "{} objects deleted, {} uploads aborted.",
         purged.objects_deleted, purged.uploads_deleted
     ));
+    if purged.blocks_given_up > 0 {
+        page = page.line("Locked versions stay, but their data is given up; see `mews lost`.");
+    }
     if purged.refs_without_owner != 0 {
         page = page.warning(format!(
             "{} references have no known owner. Run `mews repair block-refs`, then repeat this \

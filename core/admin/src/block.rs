@@ -147,7 +147,8 @@ pub(super) async fn preview_purge(
         || found.objects + found.uploads > found.names.len() as u64
         || names.len() > PREVIEW_NAMES_MAX;
     let names = names.into_iter().take(PREVIEW_NAMES_MAX).collect();
-    Ok(api::LocalPreviewPurgeBlocksResponse { names, more })
+    let locked = found.locked_names.iter().take(PREVIEW_NAMES_MAX).map(ToString::to_string);
+    Ok(api::LocalPreviewPurgeBlocksResponse { names, more, locked: locked.collect() })
 }
 
 pub(super) async fn purge_blocks(
@@ -162,6 +163,7 @@ pub(super) async fn purge_blocks(
     inspect::give_up(cx, &[&unneeded[..], &locked].concat()).await?;
     Ok(api::LocalPurgeBlocksResponse {
         blocks_purged: unneeded.len(),
+        blocks_given_up: locked.len(),
         block_refs_purged: references,
         objects_deleted: objects,
         uploads_deleted: uploads,

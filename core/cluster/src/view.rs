@@ -169,6 +169,15 @@ impl View {
         matches!(self.access_rows, AccessRows::CutOff | AccessRows::Unavailable)
     }
 
+    /// Whether enough nodes are connected to change keys and buckets. With an even number of nodes,
+    /// half of them can still read these.
+    pub fn can_write_full_copy(&self) -> bool {
+        let is_reached = |set: &Replicas<'_>| {
+            set.nodes.iter().filter(|node| self.is_up(**node)).count() >= set.write_quorum()
+        };
+        !self.lacks_majority() && self.ring.full_copy_write_sets().iter().all(is_reached)
+    }
+
     /// Whether a process has surely ended, because its node has started another one.
     pub fn has_ended(&self, process: ProcessId) -> bool {
         let peer = self.peers.get(&process.node).map_or(0, |peer| peer.boot);

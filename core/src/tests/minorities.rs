@@ -232,6 +232,16 @@ fn side_that_serves_uploads_also_reads_buckets_and_keys_but_edits_none() {
 }
 
 #[test]
+fn half_of_four_nodes_answer_the_creation_of_their_own_bucket() {
+    let cluster =
+        &mut Cluster::new(4, &build_layout(1, 4, |partition| vec![0, 1, 2 + partition % 2]));
+    cluster.set_down(&[2, 3]);
+    cut_off_node(cluster, 1, &[0]);
+    cluster.hosts[1].view_mut().access_rows = AccessRows::Current;
+    assert_eq!(cluster.send(1, Req::put("/bucket", "")).status, 200);
+}
+
+#[test]
 fn node_that_refuses_keeps_the_configured_token_and_lets_stored_ones_monitor() {
     let cluster = &mut Cluster::replicated(3);
     let create = |cluster: &mut Cluster, creator: &str, is_session: bool| {

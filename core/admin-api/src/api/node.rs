@@ -186,6 +186,10 @@ pub struct LocalRetryBlockResyncResponse {
 pub struct LocalPurgeBlocksResponse {
     // The blocks that no object contains any more. A locked version keeps its block.
     pub blocks_purged: usize,
+    // Not in Garage's API: the blocks that only locked versions contain. They count as lost for
+    // good.
+    #[serde(default)]
+    pub blocks_given_up: usize,
     // The references of the deleted objects and uploads to the given blocks.
     pub block_refs_purged: u64,
     pub objects_deleted: u64,
@@ -204,6 +208,9 @@ pub struct LocalPreviewPurgeBlocksResponse {
     pub names: Vec<String>,
     // Whether the purge would delete others, too.
     pub more: bool,
+    // Some of the locked versions, which stay, but whose data is given up.
+    #[serde(default)]
+    pub locked: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -28,7 +28,7 @@ use crate::{
     returning::history::record_bucket_change,
     returning::{
         copies::{Copies, compare_page, page_through},
-        local_aliases::settle_local_aliases,
+        local_aliases::{plan_new_local_names, settle_local_aliases},
         visibility::read_one,
     },
     rows::{commit_local, get_row, remove_op},
@@ -94,7 +94,7 @@ async fn limit_deletion(
             let mut rows = list_undeleted(cx, page).await?;
             // The holders replace a current version themselves once its version row is deleted.
             rows.retain(|(row_key, row)| key::is_version(row_key) || row.slot.is_none());
-            rows.retain(|(_, row)| row.stamp().wall() < received);
+            rows.retain(|(_, row)| is_written_before(row, received));
             let ops = rows.into_iter().map(|(row_key, row)| {
                 // The tombstone directly follows the row, so it deletes no later write.
                 let version = cx.new_version_after(row.stamp());
@@ -110,11 +110,15 @@ async fn limit_deletion(
     let mut ops = vec![remove_op(Table::Bucket, id.0.to_vec())];
     // If this side has created another bucket of the same name, an emptied one must not take that
     // name back. The commit below has both changes, because a repetition would not get here again.
-    let reused = list_reused_names(cx, id, bucket).await?;
-    if !reused.is_empty() && !has_new_objects(cx, id, bucket, received).await? {
-        for (name, lost_at) in reused {
-            ops.extend(plan_new_name(cx, (id, &mut row), &name, lost_at).await?);
+    if !has_new_objects(cx, id, bucket, received).await? {
+        for (name, Lww { at, value }) in list_reused_names(cx, id, bucket).await? {
+            if let Some(op) = plan_new_name(cx, (id, &mut row), &name, at).await? {
+                // The holders may have renewed their alias after this side has reused the name.
+                let kept = AliasRow { bucket: Lww { at: Stamp(at.0.saturating_add(1)), value } };
+                ops.extend([op, Op::merge(name.as_str(), &kept)]);
+            }
         }
+        ops.extend(plan_new_local_names(cx, id).await?);
     }
     ops.push(Op::merge(id.0, &row));
     commit_local(cx, ops).await?;
@@ -123,17 +127,29 @@ async fn limit_deletion(
     Ok(())
 }
 
-/// The names of a bucket that this node has given to another one, each with the stamp of that.
+/// A long copy has its stamp from its start, and its date from its commit.
+fn is_written_before(row: &ObjectRow, time: Timestamp) -> bool {
+    row.stamp().wall().max(row.date.unwrap_or_default()) < time
+}
+
+/// The names of a bucket that this node has given to another one. Each has that other bucket, and
+/// the latest stamp of either side.
 async fn list_reused_names(
     cx: &Cx,
     id: BucketId,
     bucket: &BucketRow,
-) -> Result<Vec<(String, Stamp)>, PeerError> {
+) -> Result<Vec<(String, Lww<Option<BucketId>>)>, PeerError> {
     let mut reused = Vec::new();
     for name in bucket.global_aliases() {
-        let alias = get_row::<AliasRow>(cx, Table::Alias, name.as_bytes()).await?;
-        let alias = alias.filter(|it| it.bucket.value.is_some_and(|other| other != id));
-        reused.extend(alias.map(|it| (name.to_owned(), it.bucket.at.max(bucket.aliases[name].at))));
+        let Some(ours) = get_row::<AliasRow>(cx, Table::Alias, name.as_bytes()).await? else {
+            continue;
+        };
+        if ours.bucket.value.is_some_and(|other| other != id) {
+            let theirs = read_one::<AliasRow>(cx, name.as_bytes()).await?;
+            let renewed_at = theirs.map_or_default(|it| it.bucket.at);
+            let at = ours.bucket.at.max(renewed_at).max(bucket.aliases[name].at);
+            reused.push((name.to_owned(), Lww { at, value: ours.bucket.value }));
+        }
     }
     Ok(reused)
 }
@@ -144,7 +160,8 @@ async fn has_new_objects(
     bucket: &BucketRow,
     received: Timestamp,
 ) -> Result<bool, PeerError> {
-    let is_new = |row: &ObjectRow| row.content.meta().is_some() && row.stamp().wall() >= received;
+    let is_new =
+        |row: &ObjectRow| row.content.meta().is_some() && !is_written_before(row, received);
     for mut pager in scan_shards(cx, id, bucket) {
         while let Some(page) = pager.next_page().await? {
             if list_undeleted(cx, page).await?.iter().any(|(_, row)| is_new(row)) {

@@ -33,7 +33,6 @@ type LocalAlias = Lww<Option<BucketId>>;
 
 /// Needs a read quorum of the holders only if this node has local aliases.
 pub(crate) async fn settle_local_aliases(cx: &Cx, received: Received) -> Result<(), PeerError> {
-    let has_aliases = |key: &AccessKeyRow| !key.deleted && !key.aliases.is_empty();
     let mut keys = page_through(cx, Table::AccessKey);
     while let Some(page) = compare_page(&mut keys, has_aliases).await? {
         for Copies { row_key, ours, theirs } in page {
@@ -55,6 +54,36 @@ pub(crate) async fn settle_local_aliases(cx: &Cx, received: Received) -> Result<
     Ok(())
 }
 
+/// The changes that give an emptied bucket of the holders a new name for each local alias that this
+/// side has since given to another bucket. That other bucket then keeps the alias.
+pub(crate) async fn plan_new_local_names(cx: &Cx, id: BucketId) -> Result<Vec<Op>, PeerError> {
+    let mut ops = Vec::new();
+    let mut keys = page_through(cx, Table::AccessKey);
+    while let Some(page) = compare_page(&mut keys, has_aliases).await? {
+        for Copies { row_key, ours, theirs } in page {
+            let Some(theirs) = theirs.filter(has_aliases) else { continue };
+            let mut key = ours.clone();
+            for (name, their_alias) in &theirs.aliases {
+                if let Some(our_alias) = ours.aliases.get(name)
+                    && their_alias.value == Some(id)
+                    && their_alias.at < our_alias.at
+                    && our_alias.value.is_some_and(|other| other != id)
+                {
+                    add_new_name(cx, &mut key, name, id, our_alias.at);
+                }
+            }
+            if key != ours {
+                ops.push(Op::merge(row_key, &key));
+            }
+        }
+    }
+    Ok(ops)
+}
+
+fn has_aliases(key: &AccessKeyRow) -> bool {
+    !key.deleted && !key.aliases.is_empty()
+}
+
 fn is_conflict(ours: &LocalAlias, theirs: &LocalAlias, received: Received) -> bool {
     // If both sides knew the older change, one of them has replaced it on purpose.
     ours.value != theirs.value && !received.includes_stamp(ours.at.min(theirs.at))
@@ -67,8 +96,9 @@ async fn yield_alias(
     ours: &LocalAlias,
     theirs: &LocalAlias,
 ) -> Result<(), PeerError> {
-    if theirs.at < ours.at && find_named_bucket(cx, theirs).await?.is_none() {
-        // This side wins the merge, and no bucket of the holders loses the name.
+    let has_new_name = |id| key.resolve_local_alias(&build_new_name(name, id)) == Some(id);
+    if theirs.at < ours.at && find_named_bucket(cx, theirs).await?.is_none_or(has_new_name) {
+        // This side wins the merge, and no bucket of the holders is left without a name.
         return Ok(());
     }
     let at = Stamp(ours.at.max(theirs.at).0.saturating_add(1));

@@ -181,6 +181,21 @@ fn only_a_later_local_alias_replaces_that_of_a_deleted_bucket() {
 }
 
 #[test]
+fn a_bucket_that_the_returning_side_has_deleted_does_not_take_its_local_alias_back() {
+    let mut disaster = Disaster::new();
+    disaster.put("/old", "");
+    disaster.put("/new", "");
+    let [old, new] = ["old", "new"].map(|name| find_bucket(&disaster, name));
+    set_local_alias(&mut disaster, &[0, 1, 2], Some(old));
+    disaster.stop_survivor();
+    disaster.delete("/old");
+    set_local_alias(&mut disaster, &LOST, Some(new));
+    disaster.continue_alone();
+    let expected = [build_kept_alias(new), build_renamed_alias(old)];
+    assert_eq!(return_lost_nodes(&mut disaster), expected);
+}
+
+#[test]
 fn a_damaged_bucket_row_keeps_neither_the_sync_nor_the_new_local_alias_waiting() {
     let (mut disaster, ours, theirs) = lose_two_nodes();
     set_local_alias(&mut disaster, &LOST, Some(ours));

@@ -69,7 +69,7 @@ pub async fn create_bucket(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> 
         let is_local_alias = signer.key.resolve_local_alias(bucket_name) == Some(bucket.id);
         // A key that may not create buckets must not become an owner if the bucket has just been
         // deleted. Without a majority, no bucket can be created, but clients go on to upload.
-        if is_local_alias || !signer.key.create_bucket.value || cx.view().lacks_majority() {
+        if is_local_alias || !signer.key.create_bucket.value || !cx.view().can_write_full_copy() {
             return handle_name_taken(cx, call, Some(bucket.id), settings).await;
         }
     } else {

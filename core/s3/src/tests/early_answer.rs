@@ -328,6 +328,16 @@ fn promised_version_is_kept_behind_a_concurrent_write() {
 }
 
 #[test]
+fn long_copy_is_dated_at_its_commit() {
+    let mut host = setup_host();
+    let running = run_to_head(&mut host, copy_req());
+    finish(&mut host, running);
+    put_ok(&mut host, "/bucket/next", "written just after the commit");
+    let [copy, next] = ["/bucket/to", "/bucket/next"].map(|path| host.send(Req::get(path)));
+    assert_eq!(copy.header("last-modified"), next.header("last-modified"));
+}
+
+#[test]
 fn promised_version_becomes_current_if_a_concurrent_one_was_deleted() {
     let mut host = setup_host();
     let running = run_to_head(&mut host, copy_req());

@@ -76,6 +76,8 @@ fn versioning_quotas_and_websites_are_configured(binary: &Path) {
     cli.expect(&[&quotas[..], &size].concat(), ": at most 5 objects.");
     cli.expect_err(&quotas, 2, "add --max-size or --max-objects");
     let website = ["bucket", "website", "photos"];
+    let with_slash = [&website[..], &["--allow", "--error", "/404.html"]].concat();
+    cli.expect_err(&with_slash, 2, "without the leading slash: 404.html");
     let allow = ["--allow", "--error", "404.html"];
     cli.expect(&[&website[..], &allow].concat(), "for bucket photos: enabled.");
     cli.expect(&["bucket", "info", "photos"], "yes, index index.html, error document 404.html");

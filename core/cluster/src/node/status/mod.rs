@@ -304,6 +304,19 @@ impl Status {
     fn may_serve_held_rows(&self, node: &NodeStatus) -> bool {
         let mut others = self.iter_returned_with(node);
         others.any(|other| other.unconfirmed_rows > 0 || self.may_have_unseen_writes(other.id))
+            || (self.lineage.is_left_out(node.id) && self.has_interrupted_return(node.id))
+    }
+
+    /// Whether another lost node went down again before it had handed everything over, by its last
+    /// report. It may only be restarting. The cluster forgets it, and so stops waiting, in an hour.
+    fn has_interrupted_return(&self, except: NodeId) -> bool {
+        self.gone_nodes.iter().any(|other| {
+            let lost_since = self.lineage.lost_since(other.id);
+            let had_returned = other.missing.is_some_and(|it| Some(it.version) >= lost_since);
+            other.id != except
+                && self.lineage.is_left_out(other.id)
+                && (other.unconfirmed_rows > 0 || (had_returned && !self.has_handed_over(other)))
+        })
     }
 
     /// If this node was declared lost: the other running nodes that were, too.

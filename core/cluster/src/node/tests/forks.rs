@@ -219,7 +219,9 @@ fn a_lost_node_is_not_drained_until_the_objects_of_another_one_are_complete() {
     // the block of that object.
     for (stage, has_handed_over, held, missing) in [
         ("searching", false, 0, 0),
+        ("down while searching", false, 0, 0),
         ("holding", true, 1, 0),
+        ("down while holding", true, 1, 0),
         ("fetching", true, 0, 1),
         ("complete", true, 0, 0),
     ] {
@@ -233,10 +235,13 @@ fn a_lost_node_is_not_drained_until_the_objects_of_another_one_are_complete() {
             lacking.version = version;
             lacking.queued = if node.id == host_id(2) { missing } else { 0 };
         }
+        if stage.starts_with("down") {
+            status.gone_nodes.extend(status.nodes.extract_if(.., |node| node.id == host_id(1)));
+        }
         let is_drained = status.is_drained(status.find_node(host_id(0)).unwrap());
         assert_eq!(is_drained, stage == "complete", "{stage}");
         let is_draining = status.list_problems().iter().any(|it| it.is(code::NODE_DRAINING));
-        assert_eq!(is_draining, !is_drained && held == 0, "{stage}");
+        assert_eq!(is_draining, !is_drained && stage != "holding", "{stage}");
     }
 }
 
