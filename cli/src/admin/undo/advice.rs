@@ -128,6 +128,9 @@ pub(super) fn format_undo(bucket: &str, request: &UndoRequest) -> String {
     if request.overwrite {
         command += " --overwrite";
     }
+    if request.keep_restored {
+        command += " --keep-restored";
+    }
     if let Some(to) = &request.to {
         command += &format!(" --to {}", shell::quote(to));
     }

@@ -47,6 +47,9 @@ pub struct UndoArgs {
     /// also restore the earlier contents of overwritten objects
     #[argh(switch)]
     pub overwrite: bool,
+    /// leave objects alone that have returned to older contents since then, as after another undo
+    #[argh(switch)]
+    pub keep_restored: bool,
     /// keep public ACLs and restore objects that would be exposed to new readers
     #[argh(switch)]
     pub allow_access: bool,

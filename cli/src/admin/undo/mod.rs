@@ -48,6 +48,7 @@ pub fn run_undo(client: &Client, args: UndoArgs, as_json: bool) -> Result<Output
         prefix: args.prefix,
         to: args.to,
         overwrite: args.overwrite,
+        keep_restored: args.keep_restored,
         as_deleted: args.as_deleted || (is_from_menu && !args.overwrite),
         allow_access: args.allow_access,
         dry_run: true,

@@ -143,9 +143,9 @@ mod tests {
             "26 objects will keep contents that replaced earlier ones.",
             ADVICE,
             "  25 objects, such as \"a\\\"b\":  mews undo photos --since 2026-03-02T01:00:00.250Z \
-             --prefix 'a b/' --overwrite",
+             --prefix 'a b/' --overwrite --keep-restored",
             "  1 object, \"a\\\"b\":            mews undo photos --since 2026-03-02T02:00:00.250Z \
-             --prefix 'a b/' --overwrite",
+             --prefix 'a b/' --overwrite --keep-restored",
             "",
         ];
         assert_eq!(describe_planned(&plan, &build_request(), false), expected);
@@ -170,8 +170,8 @@ mod tests {
         let plan = sum_hours(&json!({ "state": "new" }), &[3]);
         let work = sum_hours(&json!({ "id": "cd", "state": "new" }), &[3]);
         let before = describe_planned(&plan, &build_request(), false).join("\n");
-        assert!(before.ends_with("--overwrite\n"), "{before}");
+        assert!(before.ends_with("--keep-restored\n"), "{before}");
         let after = describe_remaining(&work, &plan, &build_request()).join("\n");
-        assert!(after.ends_with("--overwrite --to photos-20260302-010000-250"), "{after}");
+        assert!(after.ends_with("--keep-restored --to photos-20260302-010000-250"), "{after}");
     }
 }

@@ -76,6 +76,9 @@ fn advise_on_fact(kind: UndoFactKind, plan: &UndoSums, request: &UndoRequest) ->
         UndoFactKind::TooNew => "See the lines marked `!`.",
         UndoFactKind::DeletedEarlier => "Use an earlier --since to include more.",
         UndoFactKind::AfterPeriod => "Use a later --until to include more.",
+        UndoFactKind::AlreadyRestored => {
+            "If no undo has done that, omit --keep-restored for their --prefix."
+        }
         UndoFactKind::PublicAcls => "Add --allow-access to keep it.",
         UndoFactKind::Exposed => {
             "To restore such objects, add --allow-access, or use --to with a new bucket."
@@ -87,6 +90,7 @@ fn advise_on_fact(kind: UndoFactKind, plan: &UndoSums, request: &UndoRequest) ->
         }
         UndoFactKind::Remark
         | UndoFactKind::Bucket
+        | UndoFactKind::Deleted
         | UndoFactKind::ShortLived
         | UndoFactKind::Skipped
         | UndoFactKind::EarlierGap

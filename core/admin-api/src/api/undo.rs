@@ -39,6 +39,11 @@ pub struct UndoRequest {
     /// removed, and not as it was at `since`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub as_deleted: bool,
+    /// Leave an object alone if, after `since`, it has returned to contents that are older than
+    /// those which it had at `since`. Set it for each entry of `keptOverwrites`, whose time may
+    /// follow the damage of objects that another undo has restored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_restored: bool,
     /// Keep public ACLs, and bring back objects that get new readers. Needs the scope
     /// `UpdateBucket`.
     #[serde(default)]
@@ -114,6 +119,9 @@ pub struct UndoPage {
     /// Objects that were first overwritten after `until`, and keep their present contents.
     #[serde(default)]
     pub overwritten_later: u64,
+    /// Objects that stay as they are because of `keepRestored`.
+    #[serde(default)]
+    pub already_restored: u64,
     /// The keys of the objects that come back although they may have been deleted or overwritten
     /// after `until`. Public ones are `exposed` instead, unless `allowAccess` is set.
     #[serde(default)]

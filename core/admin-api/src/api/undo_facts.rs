@@ -27,6 +27,7 @@ pub struct UndoFact {
 pub enum UndoFactKind {
     Remark,
     Bucket,
+    Deleted,
     ShortLived,
     OverwrittenKept,
     ChangedNewest,
@@ -34,6 +35,7 @@ pub enum UndoFactKind {
     TooNew,
     DeletedEarlier,
     AfterPeriod,
+    AlreadyRestored,
     PublicAcls,
     Exposed,
     Skipped,
@@ -198,7 +200,7 @@ impl UndoSums {
             1 => format!("{} was deleted", format_amount(self.deleted)),
             _ => format!("{} were deleted", format_amount(self.deleted)),
         };
-        let fact = UndoFact::new(Kind::Remark, opening);
+        let fact = UndoFact::new(Kind::Deleted, opening);
         let fact = match &request.until {
             Some(until) => fact
                 .add_text(" between ")
@@ -303,6 +305,7 @@ impl UndoSums {
             " New objects are left unchanged. If they replaced objects that were less than a day \
              old, those cannot be restored."
         };
+        let restored_label = "Returned to older contents since then (left unchanged)";
         let add_last_deletion = |fact: UndoFact| match &self.last_earlier_deletion {
             Some(time) => {
                 fact.add_text(" The last such deletion was at ").add_time(time).add_text(".")
@@ -319,6 +322,7 @@ impl UndoSums {
                 .map(add_last_deletion),
             count(Kind::AfterPeriod, "Deleted later (not restored)", self.deleted_later),
             count(Kind::AfterPeriod, "Overwritten later (not restored)", overwritten_later),
+            count(Kind::AlreadyRestored, restored_label, self.already_restored),
             count(Kind::Remark, "Expired by a lifecycle rule (not restored)", self.expired)
                 .map(|fact| fact.add_text(" If the rule is a mistake, remove it first.")),
             count(Kind::PublicAcls, "To be restored without the public ACL", self.public_acls),
@@ -394,6 +398,7 @@ impl UndoSums {
         let left_out = [self.omitted_objects, self.skipped.objects, self.expired];
         let at_other_times = [self.deleted_earlier, self.deleted_later, self.overwritten_later];
         let has_match = [changed, left_out, at_other_times].as_flattened().iter().any(|it| *it > 0)
+            || self.already_restored > 0
             || self.kept_overwrites.count_objects() > 0;
         let text = "No deleted or overwritten object has this prefix.";
         (request.prefix.is_some() && !has_match).then(|| UndoFact::new(Kind::UnmatchedPrefix, text))

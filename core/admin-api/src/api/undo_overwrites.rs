@@ -19,8 +19,8 @@ const BUSIEST_HOURS: usize = 5;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OverwriteHour {
     pub objects: u64,
-    /// The earliest of these overwrites. An undo with this `since` and with `overwrite` reverts all
-    /// of them.
+    /// The earliest of these overwrites. An undo with this `since`, `overwrite` and `keepRestored`
+    /// reverts them.
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub first: String,
     /// One of these objects.
@@ -73,6 +73,7 @@ impl OverwriteHour {
             prefix: shown.prefix.clone(),
             to,
             overwrite: true,
+            keep_restored: true,
             dry_run: true,
             ..UndoRequest::default()
         }

@@ -56,6 +56,8 @@ pub struct UndoSums {
     pub supports_until: bool,
     pub deleted_later: u64,
     pub overwritten_later: u64,
+    #[serde(default)]
+    pub already_restored: u64,
     /// The first keys that come back without a date.
     pub undated: Vec<String>,
     pub public_since: Option<String>,
@@ -210,6 +212,7 @@ impl UndoSums {
         add_number(&mut self.deleted_earlier, page.deleted_earlier);
         add_number(&mut self.deleted_later, page.deleted_later);
         add_number(&mut self.overwritten_later, page.overwritten_later);
+        add_number(&mut self.already_restored, page.already_restored);
         add_number(&mut self.rewritten, page.rewritten);
         add_number(&mut self.omitted_objects, page.omitted.len() as u64);
         let too_new = page.omitted.iter().filter(|it| it.reason == OmissionReason::TooNew);

@@ -115,6 +115,7 @@ async fn undo_page(
         since,
         until,
         as_deleted: request.as_deleted,
+        keeps_restored: request.keep_restored,
         now,
         horizon,
         node: cx.view().node,

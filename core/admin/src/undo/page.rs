@@ -268,6 +268,7 @@ impl Tally<'_> {
             }
             Verdict::DeletedLater => self.page.deleted_later += 1,
             Verdict::OverwrittenLater => self.page.overwritten_later += 1,
+            Verdict::AlreadyRestored => self.page.already_restored += 1,
             Verdict::Omitted(omission) => self.omit_key(&record.key, omission),
             Verdict::Unchanged => {}
         }

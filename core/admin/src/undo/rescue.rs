@@ -99,6 +99,7 @@ async fn find_offer(cx: &Cx, name: &VersionName) -> Result<Option<UndoOffer>, Ad
             since,
             until: None,
             as_deleted: false,
+            keeps_restored: false,
             now: cx.now().wall,
             horizon,
             node: cx.view().node,

@@ -49,6 +49,7 @@ impl Verdict {
             | Self::DeletedEarlier(_)
             | Self::DeletedLater
             | Self::OverwrittenLater
+            | Self::AlreadyRestored
             | Self::Omitted(_) => None,
         }
     }
@@ -60,6 +61,9 @@ impl Rule<'_> {
     pub fn choose_versions(&self, record: &KeyRecord) -> Choice {
         let choice = self.decide_with_fallback(record);
         let Some(candidate) = choice.verdict.candidate() else { return choice };
+        if self.keeps_restored && self.has_returned_to_older(record, &candidate.sighting) {
+            return Verdict::AlreadyRestored.into();
+        }
         let is_deleted = matches!(choice.verdict, Verdict::Deleted { .. });
         match self.judge_ending(record, &candidate.sighting) {
             Ending::DuringAccident => choice,
@@ -99,7 +103,8 @@ impl Rule<'_> {
             | Verdict::Unchanged
             | Verdict::DeletedEarlier(_)
             | Verdict::DeletedLater
-            | Verdict::OverwrittenLater => return choice,
+            | Verdict::OverwrittenLater
+            | Verdict::AlreadyRestored => return choice,
         };
         Choice { verdict, shortfall: Some(shortfall), ..choice }
     }

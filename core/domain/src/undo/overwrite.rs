@@ -1,7 +1,7 @@
 //! Finds the time at which the contents of a key replaced other contents. The result does not
 //! depend on the period of the undo, because an attack may have begun long before its deletions.
 
-use mews_base::time::Timestamp;
+use mews_base::{sort, time::Timestamp};
 use mews_store::{
     table::object::{Meta, ObjectRow},
     trash::Place,
@@ -46,6 +46,26 @@ impl Rule<'_> {
             return None;
         }
         Some(time)
+    }
+
+    /// Whether a later version of the key has contents that it already had before those of
+    /// `version`. Somebody has then restored them, so `version` is probably the damage.
+    ///
+    /// Any later version counts, and not only the present one, because a restored object may have
+    /// been edited since. A return that was reversed does not count.
+    pub(super) fn has_returned_to_older(&self, record: &KeyRecord, version: &Sighting) -> bool {
+        let mut states = self.select_states(record);
+        states.retain(|it| it.has_contents());
+        sort::by_key(&mut states, |it| self.rank(&it.row));
+        let contents: Vec<_> = states.iter().map(|it| it.row.content.meta()).collect();
+        let find_first = |wanted| contents.iter().position(|it| *it == wanted);
+        let Some(first) = find_first(version.row.content.meta()) else { return false };
+        let is_older = |it| contents[..first].contains(it);
+        let last_return = contents.iter().rposition(is_older);
+        let is_later = |at: &usize| self.rank(&states[*at].row) > self.rank(&version.row);
+        let Some(last_return) = last_return.filter(is_later) else { return false };
+        // An edit has new contents, whereas a reversal has some from before the return.
+        contents.last().is_some_and(|last| is_older(last) || find_first(*last) > Some(last_return))
     }
 
     /// When the trash saw this version deleted by its ID. The object row changes a moment later.

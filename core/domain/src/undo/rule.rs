@@ -150,6 +150,8 @@ pub enum Verdict {
     DeletedLater,
     /// It was first overwritten after [`Rule::until`].
     OverwrittenLater,
+    /// See [`Rule::keeps_restored`].
+    AlreadyRestored,
     Omitted(Omission),
 }
 
@@ -168,6 +170,8 @@ pub struct Rule<'a> {
     /// A deleted object returns as its last deletion within the accident found it, and not as it
     /// was at `since`.
     pub as_deleted: bool,
+    /// A key stays as it is if it has returned to older contents than it had at `since`.
+    pub keeps_restored: bool,
     pub now: Timestamp,
     /// The trash has expired up to this time. Earlier deletions are a gap, so their keys are not
     /// named one by one.

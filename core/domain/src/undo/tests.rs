@@ -91,6 +91,7 @@ impl Case {
             since: Timestamp(SINCE),
             until: self.until,
             as_deleted: self.as_deleted,
+            keeps_restored: false,
             now: Timestamp(NOW),
             horizon: Timestamp(0),
             node: NodeId([1; 32]),
@@ -119,6 +120,7 @@ impl Case {
             Verdict::DeletedEarlier(time) => format!("earlier {:?}", time.map(|time| time.0)),
             Verdict::DeletedLater => "deleted later".to_owned(),
             Verdict::OverwrittenLater => "overwritten later".to_owned(),
+            Verdict::AlreadyRestored => "already restored".to_owned(),
             Verdict::Omitted(omission) => format!("{:?}", omission.kind),
         }
     }

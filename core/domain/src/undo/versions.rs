@@ -1,6 +1,8 @@
 //! Adds the present versions of a key to its sightings. In a bucket with versioning, they have what
 //! no snapshot has seen.
 
+use std::collections::VecDeque;
+
 use mews_base::id::BucketId;
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_store::{
@@ -20,13 +22,17 @@ use crate::{
 /// Most keys need only their first two versions.
 const ROWS_PER_READ: usize = 32;
 
+/// With [`Rule::keeps_restored`], this many versions on each side of the time are compared.
+const COMPARED_MAX: usize = 32;
+
 /// Whether the versions of a key can change its verdict.
 pub fn needs_versions(rule: &Rule<'_>, record: &KeyRecord) -> bool {
     rule.bucket.new_version_slot().is_some()
         && rule.find_present(record).is_none_or(|present| !rule.is_before(record, &present))
 }
 
-/// Reads from the newest version down to the one that was current at [`Rule::since`].
+/// Reads from the newest version down to the one that was current at [`Rule::since`]. With
+/// [`Rule::keeps_restored`], it reads on, to find the older contents to which a key has returned.
 pub async fn add_versions(
     cx: &Cx,
     rule: &Rule<'_>,
@@ -42,6 +48,9 @@ pub async fn add_versions(
     // version.
     let mut skipped: Option<Sighting> = None;
     let mut has_removed_version = false;
+    let mut earlier_left = if rule.keeps_restored { COMPARED_MAX } else { 1 };
+    // A restoration follows the time closely, so the oldest of the later versions count.
+    let mut compared = VecDeque::new();
     while let Some((row_key, value)) = pager.next_row().await? {
         let row: ObjectRow = table::decode(Table::Object, &value)?;
         let id = key::split_version(&row_key).and_then(|(_, id)| id);
@@ -76,15 +85,21 @@ pub async fn add_versions(
                     skipped = Some(sight(row));
                     continue;
                 }
+                Some(_) if rule.keeps_restored => {
+                    compared.push_front(sight(row));
+                    compared.truncate(COMPARED_MAX);
+                    continue;
+                }
                 Some(_) | None => continue,
             }
         }
         record.sightings.extend(skipped.take());
         record.sightings.push(sight(row));
-        if is_in_order && is_earlier {
+        earlier_left -= usize::from(is_in_order && is_earlier);
+        if earlier_left == 0 {
             break;
         }
     }
-    record.sightings.extend(skipped);
+    record.sightings.extend(skipped.into_iter().chain(compared));
     Ok(())
 }

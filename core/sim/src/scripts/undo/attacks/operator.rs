@@ -178,8 +178,8 @@ impl Operator<'_, '_> {
     /// Runs printed commands until no object is damaged, or until no line helps.
     fn follow_lines(&mut self, mut plan: Plan) -> Result<(), String> {
         let story = &mut self.attacks.story;
-        // A later time brings the ciphertext of other objects back. Some operators make this
-        // mistake once, and the next plan must lead them out of it.
+        // A later time may bring the ciphertext of objects back that were deleted. Some operators
+        // use one once, and the next plan must lead them out of it.
         let mut is_careless = story.bucket != BucketState::Deleted && story.stress.rng.one_in(2);
         let mut last_since = None;
         let mut used_hours = BTreeSet::new();
