@@ -22,7 +22,8 @@ pub fn warn_of_odd_prefixes<'a>(bucket: &str, prefixes: impl IntoIterator<Item =
 fn describe_odd_prefix(bucket: &str, prefix: &str) -> Option<String> {
     let plain = simplify_prefix(bucket, prefix);
     if plain == prefix {
-        return None;
+        let warning = format!("{prefix} is taken as one prefix, with its comma");
+        return prefix.contains(',').then_some(warning);
     }
     let warning = format!(
         "the prefix {prefix} is taken literally: it needs no bucket name, leading slash or wildcard"
@@ -47,6 +48,7 @@ mod tests {
         for prefix in ["*.log", "logs/*.tmp", "/", "files/"] {
             assert!(describe_odd_prefix("files", prefix).expect(prefix).ends_with("wildcard"));
         }
+        assert!(describe_odd_prefix("files", "a/, b/").unwrap().contains("as one prefix"));
         for prefix in ["logs/", "files-2/", ".cache/", ""] {
             assert_eq!(describe_odd_prefix("files", prefix), None);
         }

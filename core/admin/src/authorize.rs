@@ -191,8 +191,8 @@ fn check_call_without_quorum(
     }
     Err(AdminError::unavailable(
         "this node reaches too few nodes to know whether the token is still valid, so the token \
-         can only read the status, the health and the metrics. Use another node, or run `mews fix` \
-         on this node, with its own token instead of --token or MEWS_ADMIN_TOKEN",
+         is good only for monitoring. Use another node, or run `mews fix` or `mews console` on this \
+         node, with its own token instead of --token or MEWS_ADMIN_TOKEN",
     ))
 }
 

@@ -68,7 +68,17 @@ fn describe_public_access(view: &View, bucket: &BucketRow) -> api::PublicAccessR
         text: opening.describe(),
         is_limited: *opening == PublicSetting::LimitedWebsite,
     };
+    let overridden = public::list_overridden(bucket, view.config.allow_public_access);
+    let overridden = overridden.into_iter().map(|(setting, cause)| {
+        let mut reason = cause.describe().to_owned();
+        // That option refuses only unsigned requests, and a website gets no others.
+        if cause == public::Override::Configuration && setting != PublicSetting::Website.name() {
+            reason += "; but every access key has this access";
+        }
+        api::OverriddenSetting { setting: setting.to_owned(), reason }
+    });
     api::PublicAccessResp {
+        overridden: overridden.collect(),
         is_public: public.is_public(),
         openings: public.settings.iter().map(describe).collect(),
         object_acls: public.has_object_acls,

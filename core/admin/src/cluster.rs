@@ -142,7 +142,7 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
         },
         copies: status.lineage.current().map(|layout| layout.parameters.replication.into()),
         wanted_copies: status.lineage.current().map(|_| status.lineage.wanted_copies().into()),
-        gone_nodes: status.gone_nodes.iter().map(|it| describe_gone_node(&names, it)).collect(),
+        gone_nodes: describe_gone_nodes(status, &names),
         complete_copies: availability.map(|it| it.complete_copies.0 as u64),
         copies_being_checked: availability.map(|it| it.count_copies_being_checked() as u64),
         reachable_copies: availability.map(|it| count_reachable_copies(status, it) as u64),
@@ -206,9 +206,18 @@ pub(super) fn describe_problem(
     }
 }
 
-fn describe_gone_node(names: &NodeNames, node: &NodeStatus) -> api::GoneNodeResp {
-    let id = node.id.to_string();
-    api::GoneNodeResp { display_name: names.get(&id), id, hostname: node.hostname.clone() }
+fn describe_gone_nodes(status: &Status, names: &NodeNames) -> Vec<api::GoneNodeResp> {
+    let lineage = &status.lineage;
+    // The successors of earlier nodes may stand in other zones, so only the latest places count.
+    let mut vacancies = lineage.list_vacancies(&[]);
+    vacancies.truncate(lineage.wanted_copies().saturating_sub(lineage.copies()).max(1).into());
+    let describe = |node: &NodeStatus| api::GoneNodeResp {
+        id: node.id.to_string(),
+        hostname: node.hostname.clone(),
+        display_name: names.get(&node.id.to_string()),
+        vacant: vacancies.iter().any(|(id, _)| *id == node.id),
+    };
+    status.gone_nodes.iter().map(describe).collect()
 }
 
 fn describe_node(status: &Status, names: &NodeNames, node: &NodeStatus) -> api::NodeResp {

@@ -301,7 +301,9 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
     let mut json = Value::from(json);
     let mut page = Page::new().line(site::describe_change(&bucket, rules_before));
     if args.allow {
-        return Ok(Output::with_page(json, page.append(endpoints::show_website(client, &bucket))));
+        let page = page.append(endpoints::show_website(client, &bucket));
+        let page = page.append(public::warn_if_overridden(&bucket, "website"));
+        return Ok(Output::with_page(json, page));
     }
     if let Some(deleted) = deleted {
         json["restoreCommand"] = json!(deleted.restore_command);

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use mews_admin_api::api::{
     AccessSetting, AccessWay, GetBucketInfoResponse, Grantee, ListBucketsResponseItem,
-    NewPublicRead, UpdateBucketRequest,
+    NewPublicRead, OverriddenSetting, UpdateBucketRequest,
 };
+use mews_domain::bucket::public::join_prefixes;
 
 use super::{args::BucketPublic, fetch_bucket, show, update_bucket};
 use crate::{
@@ -44,15 +45,22 @@ fn describe_change(bucket: &GetBucketInfoResponse, is_off: bool) -> Page {
         (true, _) if bucket.public_access.object_acls => {
             page.line(format!("Still, {OBJECT_ACL_NOTE}; --all ends that, too."))
         }
-        (false, false) => page.warning(
-            "This has no effect while the public access block of the bucket has \
-             RestrictPublicBuckets.",
-        ),
+        (false, false) => page.append(warn_if_overridden(bucket, "prefixes")),
         (false, true) if has_website_beyond_prefixes(bucket) => page.warning(
             "The website of this bucket still serves all objects. To limit it, set a bucket policy \
              that allows s3:GetObject to everybody only for these prefixes.",
         ),
         (true | false, _) => page,
+    }
+}
+
+/// Warns that a setting which was just saved is not in force.
+pub fn warn_if_overridden(bucket: &GetBucketInfoResponse, setting: &str) -> Page {
+    match bucket.public_access.overridden.iter().find(|it| it.setting == setting) {
+        Some(overridden) => {
+            Page::new().warning(format!("This is not in force, because {}.", overridden.reason))
+        }
+        None => Page::new(),
     }
 }
 
@@ -179,14 +187,17 @@ pub fn list_access_rows(bucket: &GetBucketInfoResponse) -> Vec<Vec<String>> {
     };
     let further = bucket.ways.iter().filter(|way| !is_told(way));
     let rows = further.map(|way| labelled_row("access", &way.text));
-    [labelled_row("public", answer)].into_iter().chain(rows).collect()
+    let overridden = access.overridden.iter().map(|OverriddenSetting { setting, reason }| {
+        labelled_row("not in force", format!("{setting}: {reason}"))
+    });
+    [labelled_row("public", answer)].into_iter().chain(rows).chain(overridden).collect()
 }
 
 fn describe_prefixes(bucket: &GetBucketInfoResponse) -> String {
     match (bucket.public_read.enabled, &bucket.public_read.prefixes[..]) {
         (false, _) => "no objects".to_owned(),
         (true, []) => "all objects".to_owned(),
-        (true, prefixes) => format!("objects with the prefix {}", prefixes.join(", ")),
+        (true, prefixes) => format!("objects with the prefix {}", join_prefixes(prefixes)),
     }
 }
 

@@ -102,6 +102,18 @@ pub struct PublicAccessResp {
     pub openings: Vec<PublicAccessOpening>,
     /// Single objects are public if their own ACL says so.
     pub object_acls: bool,
+    /// The public settings that are stored, but not in force.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overridden: Vec<OverriddenSetting>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct OverriddenSetting {
+    #[cfg_attr(test, schemars(extend("enum" = ["prefixes", "policy", "acl", "website"])))]
+    pub setting: String,
+    /// For people: a public access block, or the configuration of the node that answers.
+    pub reason: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -131,4 +131,7 @@ pub struct GoneNodeResp {
     pub hostname: Option<String>,
     /// As for a node in `nodes`.
     pub display_name: String,
+    /// Copies or a zone are missing until a new machine takes the place of this node.
+    #[serde(default)]
+    pub vacant: bool,
 }

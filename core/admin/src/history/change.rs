@@ -15,7 +15,7 @@ use mews_base::{
     secret::{hide_secrets, hide_tokens},
 };
 use mews_cluster::{
-    history::{Action, ActorKind, EntryKind},
+    history::{Action, ActorKind, CONFIG_ACTOR, EntryKind},
     node::Contact,
     task::Cx,
 };
@@ -31,9 +31,6 @@ use crate::{
     error::AdminError,
     query::AdminQuery,
 };
-
-/// The actor of requests with the admin token of the configuration.
-const CONFIG_ACTOR: &str = "config";
 
 /// Fields and parameters whose texts are no secret in any call.
 const SHOWN_FIELDS: &str = "accessKeyId alias blockHashes choice domain errorDocument expiration \

@@ -128,7 +128,7 @@ pub(crate) async fn plan_layout(
     }
     let result = match down[..] {
         [_, ..] => format!("The change is waiting for {}.", format_ids(&down)),
-        [] if copies < wanted => format!("For now, objects have {copies} of {wanted} copies."),
+        [] if copies < wanted => format!("For now, objects will have {copies} of {wanted} copies."),
         [] => format!("Each object will have {}.", format_copies(copies)),
     };
     Ok(Plan { may_not_fit, ..Plan::new(lines, Operation::Apply(Box::new(draft)), result) })

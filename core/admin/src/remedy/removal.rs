@@ -126,12 +126,36 @@ pub(super) async fn plan_removal(
     if is_stolen {
         add_ban(status, removal, &mut plan);
     }
-    // A spare node that takes its place needs no invitation.
-    let has_successor = is_destroyed && !choose_change(status, removal).roles.is_empty();
-    if is_replaced && !has_successor {
+    if !is_gone && lineage.role(node).is_some() {
+        plan.lines.push(format!("The entries of the history that {name} has recorded go with it."));
+    }
+    if is_replaced && !(is_destroyed && has_successor(status, removal)) {
         add_invitation(status, node, &mut plan)?;
     }
     Ok(plan)
+}
+
+/// Whether a spare node takes the place of a destroyed one, so that no invitation is needed. A node
+/// that has come for the place of another lost node only stands in.
+fn has_successor(status: &Status, removal: Removal) -> bool {
+    let lineage = &status.lineage;
+    let chosen = choose_change(status, removal).roles;
+    // No node invites while a ban does not hold.
+    if is_ban_unconfirmed(status) {
+        return !chosen.is_empty();
+    }
+    let roles = spare::list_spare_nodes(status);
+    let with_all_spares = Change { roles, lost: vec![removal.node], ..Change::default() };
+    let is_short = lineage.count_storage_after(&with_all_spares) < lineage.wanted_copies();
+    let find_zone = |node: NodeId| lineage.find_last_role(node).map(|(_, role)| &role.zone);
+    let is_other_place = |zone| {
+        zone != find_zone(removal.node)
+            && status.gone_nodes.iter().any(|gone| find_zone(gone.id) == zone)
+    };
+    chosen.iter().any(|(node, role)| {
+        let has_own_place = lineage.staged().has_change_for(*node) || lineage.is_left_out(*node);
+        !has_own_place || !(is_short || is_other_place(role.as_ref().map(|role| &role.zone)))
+    })
 }
 
 /// Whether a node has rows that no other one has. One that has joined the yielding side of a fork

@@ -51,6 +51,26 @@ fn fully_public_host() -> Host {
 }
 
 #[test]
+fn answer_names_the_option_that_overrides_a_public_setting() {
+    let mut cluster = Cluster::replicated(1);
+    cluster.hosts[0].view_mut().config.allow_public_access = true;
+    let query = "GetBucketInfo?globalAlias=bucket";
+    let id = cluster.admin(0, query, &Value::Null).ok()["id"].as_str().unwrap().to_owned();
+    let change = json!({ "publicRead": { "enabled": true }, "websiteAccess": { "enabled": true } });
+    let saved = cluster.admin(0, &format!("UpdateBucket?id={id}"), &change).ok();
+    assert_eq!(saved["publicAccess"]["overridden"], Value::Null);
+    cluster.hosts[0].view_mut().config.allow_public_access = false;
+    let reason = "the configuration of this node has allow_public_access = false";
+    assert_eq!(
+        cluster.admin(0, query, &Value::Null).ok()["publicAccess"]["overridden"],
+        json!([
+            { "setting": "prefixes", "reason": format!("{reason}; but every access key has this access") },
+            { "setting": "website", "reason": reason },
+        ])
+    );
+}
+
+#[test]
 fn closing_a_bucket_ends_every_public_access_and_keeps_denials() {
     let mut host = fully_public_host();
     let info = update_bucket(&mut host, json!({ "closePublicAccess": true }));

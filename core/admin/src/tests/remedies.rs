@@ -206,6 +206,15 @@ fn one_copy_after_a_recovery_is_a_problem_until_two_nodes_have_joined() {
 }
 
 #[test]
+fn second_destroyed_node_is_asked_about_before_the_missing_copies() {
+    let mut status = build_cluster_without(&[CELLAR]);
+    status.nodes.iter_mut().for_each(|node| node.up = node.id != SHED);
+    let causes = list_causes(&status);
+    assert_eq!(causes[0].question.as_deref(), Some("What has happened to shed?"));
+    assert_eq!(causes[1].summary, "Only 1 of the 3 configured copies can be reached.");
+}
+
+#[test]
 fn a_join_that_closes_the_gap_applies_no_other_staged_change() {
     let mut status = build_cluster_without(&[SHED]);
     change_lineage(&mut status, |lineage| lineage.stage_drain(CELLAR, Timestamp(5)).unwrap());

@@ -34,6 +34,12 @@ mews_base::named_enum! {
     }
 }
 
+/// The ID of the actor of requests with the admin token of the configuration.
+pub const CONFIG_ACTOR: &str = "config";
+
+/// The names of that token in the console's history, and in lists of tokens.
+const CONFIG_ACTOR_NAMES: [&str; 2] = ["admin", "admin_token"];
+
 mews_base::named_enum! {
     /// The names appear in the Admin API and in file names.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,7 +7,9 @@ use std::{
 
 use mews_base::{id::BucketId, time::Timestamp};
 
-use super::{ActorKind, EntryKind, GAP_OPERATION, Section, push_escaped};
+use super::{
+    ActorKind, CONFIG_ACTOR, CONFIG_ACTOR_NAMES, EntryKind, GAP_OPERATION, Section, push_escaped,
+};
 
 /// The lines of one result. Also as JSON with escapes, they fit into a message between nodes.
 const RESULT_BYTES_MAX: usize = 512 << 10;
@@ -86,6 +88,15 @@ pub struct Entry<T = String> {
     pub count: u64,
     /// The time of the first of them.
     pub first_at: Timestamp,
+}
+
+impl Entry<&str> {
+    /// `actor` is an ID or a name.
+    fn is_by(&self, actor: &str) -> bool {
+        actor == self.actor_id
+            || actor == self.actor_name
+            || (self.actor_id == CONFIG_ACTOR && CONFIG_ACTOR_NAMES.contains(&actor))
+    }
 }
 
 fn parse_line<'a, T>(
@@ -313,7 +324,7 @@ impl Search {
             && self.matches_kind(entry)
             && key.as_ref().is_none_or(|key| key == entry.key)
             && prefix.as_ref().is_none_or(|prefix| entry.key.starts_with(prefix))
-            && actor.as_ref().is_none_or(|it| it == entry.actor_id || it == entry.actor_name);
+            && actor.as_deref().is_none_or(|it| entry.is_by(it));
         // A gap may hide any earlier entry.
         Some(entry.at) >= *since && (is_wanted || entry.operation == GAP_OPERATION)
     }

@@ -66,7 +66,9 @@ impl Status {
             // Another node's clock may be ahead.
             problem.since = Some(since.min(self.now.wall));
         }
-        sort::by_key(&mut problems, |problem| Reverse(problem.severity));
+        // A new machine stores nothing while another node is down, so the question about that node
+        // comes before the invitation.
+        sort::by_key(&mut problems, |it| (Reverse(it.severity), it.is(code::MISSING_COPIES)));
         problems
     }
 

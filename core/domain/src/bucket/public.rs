@@ -1,5 +1,7 @@
 //! The public settings of a bucket: which of them are in force, and how they are closed.
 
+use std::collections::BTreeSet;
+
 use mews_base::time::Timestamp;
 use mews_store::table::{
     access::{BucketRow, PublicRead},
@@ -30,6 +32,59 @@ pub struct PublicAccess {
     pub has_object_acls: bool,
 }
 
+/// The reason why a public setting is stored, but not in force.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Override {
+    PublicAccessBlock,
+    /// The option `allow_public_access` of this node.
+    Configuration,
+}
+
+impl Override {
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::PublicAccessBlock => "the public access block of the bucket overrides it",
+            Self::Configuration => "the configuration of this node has allow_public_access = false",
+        }
+    }
+}
+
+/// A list for people. A prefix with a comma is quoted, because it would otherwise look like two.
+pub fn join_prefixes<'a>(prefixes: impl IntoIterator<Item = &'a String>) -> String {
+    let quote = |it: &String| if it.contains(',') { format!("\"{it}\"") } else { it.clone() };
+    prefixes.into_iter().map(quote).collect::<Vec<_>>().join(", ")
+}
+
+/// The public settings that are stored but not in force, by their [names](PublicSetting::name).
+/// `allows_unsigned` is the option `allow_public_access`.
+pub fn list_overridden(row: &BucketRow, allows_unsigned: bool) -> Vec<(&'static str, Override)> {
+    if allows_unsigned && row.public_access_block.value.is_none() {
+        return Vec::new();
+    }
+    let list_in_force = |row: &BucketRow, allows_unsigned: bool| {
+        let ways = Readers::of(row, allows_unsigned).list_public_ways().into_iter();
+        let names =
+            ways.filter(|way| way.who == Who::Anybody).filter_map(|way| match way.setting {
+                WaySetting::Prefixes => Some("prefixes"),
+                WaySetting::Policy => Some("policy"),
+                WaySetting::BucketAcl => Some("acl"),
+                WaySetting::Website | WaySetting::ObjectAcl => None,
+            });
+        // A website that only redirects has no way, but is overridden all the same.
+        let website = serves_website(row, allows_unsigned).then_some(PublicSetting::Website.name());
+        names.chain(website).collect::<BTreeSet<_>>()
+    };
+    let mut unblocked = row.clone();
+    unblocked.public_access_block.value = None;
+    let despite_block = list_in_force(row, true);
+    let explain = |name: &&'static str| match despite_block.contains(name) {
+        true => (*name, Override::Configuration),
+        false => (*name, Override::PublicAccessBlock),
+    };
+    let stored = list_in_force(&unblocked, true);
+    stored.difference(&list_in_force(row, allows_unsigned)).map(explain).collect()
+}
+
 impl PublicSetting {
     /// The name of the setting.
     pub fn name(&self) -> &'static str {
@@ -44,11 +99,8 @@ impl PublicSetting {
     pub fn describe(&self) -> String {
         match self {
             Self::Prefixes(PublicRead { prefixes }) if !prefixes.is_empty() => {
-                let prefixes: Vec<&str> = prefixes.iter().map(String::as_str).collect();
-                return format!(
-                    "everybody can read objects with the prefix {}",
-                    prefixes.join(", ")
-                );
+                let prefixes = join_prefixes(prefixes);
+                return format!("everybody can read objects with the prefix {prefixes}");
             }
             Self::Prefixes(_) => "everybody can read all objects",
             Self::Policy => "the policy allows something to everybody",

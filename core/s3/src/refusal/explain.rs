@@ -1,6 +1,7 @@
 //! The sentences about a refusal. A reason states what the node has seen. A guess is marked as one.
 
 use mews_base::{date::to_iso8601, shell::quote, span::format_seconds};
+use mews_domain::bucket::public::Override;
 
 use super::{
     Refusal,
@@ -33,6 +34,9 @@ pub(super) fn state_reason(refusal: &Refusal, message: &str) -> String {
         }
         Refusal::WebsiteOff { bucket } => {
             format!("The bucket {bucket} exists, but its website is off.")
+        }
+        Refusal::WebsiteOverridden { bucket, cause } => {
+            format!("The website of {bucket} is on, but {}.", cause.describe())
         }
         Refusal::NotPublished { bucket } => format!(
             "The object exists, but the website of {bucket} serves only the objects that its \
@@ -148,6 +152,14 @@ pub(super) fn give_advice(refusal: &Refusal) -> String {
         Refusal::NotPublished { .. } => {
             "If everybody should read the object, widen the policy, or add a public prefix."
                 .to_owned()
+        }
+        Refusal::WebsiteOverridden { cause: Override::PublicAccessBlock, .. } => {
+            "If everybody should read its objects, remove that block in the bucket's settings in the \
+             console, or with an S3 client."
+                .to_owned()
+        }
+        Refusal::WebsiteOverridden { cause: Override::Configuration, .. } => {
+            "If this node should serve websites, change that option.".to_owned()
         }
         Refusal::WebsiteOff { bucket } => format!(
             "If everybody should read its objects, run `mews bucket website {} --allow`.",

@@ -9,6 +9,7 @@ mod redact;
 
 use mews_base::time::Timestamp;
 use mews_cluster::{history::RequestFailure, task::Cx};
+use mews_domain::bucket::public::Override;
 use mews_domain::request_log::REFUSED_LOG;
 pub(crate) use redact::shorten_key_id;
 
@@ -83,6 +84,11 @@ pub(crate) enum Refusal {
     WebsiteOff {
         bucket: String,
     },
+    /// The host names a bucket whose website is on, but not in force.
+    WebsiteOverridden {
+        bucket: String,
+        cause: Override,
+    },
     /// A website answers an object as missing, because the bucket's policy publishes only others.
     NotPublished {
         bucket: String,
@@ -141,7 +147,9 @@ impl Refusal {
             Self::SignatureExpired { .. } => "SignatureExpired",
             Self::KeyExpired { .. } => "KeyExpired",
             Self::BucketInHost | Self::HostBeginsWithBucket { .. } => "AddressingStyle",
-            Self::HostTakenAsBucket { .. } | Self::WebsiteOff { .. } => Code::NoSuchBucket.name(),
+            Self::HostTakenAsBucket { .. }
+            | Self::WebsiteOff { .. }
+            | Self::WebsiteOverridden { .. } => Code::NoSuchBucket.name(),
             Self::MayNotCreateBuckets { .. } | Self::MissingPermission(_) => "MissingPermission",
             Self::ObjectAbsent { .. } => "ObjectAbsent",
             Self::LeadingSlash => Code::NoSuchKey.name(),

@@ -3,7 +3,11 @@
 use mews_base::api::Api;
 use mews_cluster::{task::Cx, view::Consistency};
 use mews_domain::{
-    bucket::{find::find_bucket_locally, name},
+    bucket::{
+        find::find_bucket_locally,
+        name,
+        public::{PublicSetting, list_overridden},
+    },
     request_log::RequestLog,
     site::{Site, bucket_name_of_host},
 };
@@ -154,7 +158,7 @@ async fn handle_preflight(
     Ok(Response::empty(200).headers(&fields))
 }
 
-/// Tells the trace, but not the visitor, if the host names a bucket whose website is off.
+/// Tells the trace, but not the visitor, if the host names a bucket that serves no website.
 async fn explain_missing_website(cx: &Cx, host: &str) -> S3Error {
     let error = no_such_website(host);
     let bucket = bucket_name_of_host(host, &cx.view().config.web);
@@ -162,11 +166,18 @@ async fn explain_missing_website(cx: &Cx, host: &str) -> S3Error {
         return error;
     }
     match find_bucket_locally(cx, &bucket).await {
-        Ok(Some(found)) if found.row.website.value.is_none() => {
+        Ok(Some(found)) => {
             cx.with_facts(|facts| facts.bucket.clone_from(&bucket));
-            error.because(Refusal::WebsiteOff { bucket })
+            if found.row.website.value.is_none() {
+                return error.because(Refusal::WebsiteOff { bucket });
+            }
+            let overridden = list_overridden(&found.row, cx.view().config.allow_public_access);
+            match overridden.into_iter().find(|(name, _)| *name == PublicSetting::Website.name()) {
+                Some((_, cause)) => error.because(Refusal::WebsiteOverridden { bucket, cause }),
+                None => error,
+            }
         }
-        Ok(_) => error,
+        Ok(None) => error,
         Err(failure) => {
             log::debug!("cannot look for the bucket of a website: {failure}");
             error

@@ -76,6 +76,7 @@ test_scenarios! {
     holds_under_faults,
     independent_features,
     kept_restore,
+    join_between_two_answers,
     keys_deleted_during_cuts,
     keys_lost_after_a_ban,
     killed_between_block_and_line,

@@ -79,7 +79,13 @@ fn find_missing_copies(status: &Status) -> Option<Problem> {
     if copies >= wanted {
         return None;
     }
-    let seen = format!("Each object has only {copies} of the {wanted} configured copies.");
+    let storage = status.lineage.current()?.storage.iter();
+    let running = storage.filter(|node| status.is_up(**node)).count();
+    let seen = if running < copies.into() {
+        format!("Only {running} of the {wanted} configured copies can be reached.")
+    } else {
+        format!("Each object has only {copies} of the {wanted} configured copies.")
+    };
     Some(code::MISSING_COPIES.report(Subject::Cluster, seen))
 }
 

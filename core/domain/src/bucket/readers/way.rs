@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::rules::{Allow, Requester, Rules};
-use crate::policy::action::ActionSet;
+use crate::{bucket::public::join_prefixes, policy::action::ActionSet};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Who {
@@ -125,8 +125,7 @@ impl Way {
             Objects::All => "all objects".to_owned(),
             Objects::Selected => "the object".to_owned(),
             Objects::Matching(patterns) => {
-                let shown = patterns.iter().take(PATTERNS_SHOWN_MAX).map(String::as_str);
-                let shown = shown.collect::<Vec<_>>().join(", ");
+                let shown = join_prefixes(patterns.iter().take(PATTERNS_SHOWN_MAX));
                 match patterns.len().saturating_sub(PATTERNS_SHOWN_MAX) {
                     0 => shown,
                     more => format!("{shown} and {more} more"),

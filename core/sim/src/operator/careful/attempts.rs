@@ -276,6 +276,8 @@ impl CarefulOperator<'_> {
                 if let Some(shown) = &step.invitation {
                     let filled_zones = self.list_filled_zones(host, remedy);
                     self.note_invitation(shown, &choice.nodes, &filled_zones);
+                } else if choice.kind == ChoiceKind::Replace {
+                    self.check_needs_no_invitation(status, choice)?;
                 }
                 self.note_success(status, choice, &plan)?;
                 if choice.kind == ChoiceKind::Grow {
@@ -384,6 +386,26 @@ impl CarefulOperator<'_> {
         if self.operator.stress.plan.options.fault != Some(PlantedFault::SilentLoss) {
             self.operator.ledger.announce_losses();
         }
+    }
+
+    /// The answer "replace it" has shown no join line. A machine that has joined for another
+    /// destroyed node must not count as the successor of this one, too.
+    fn check_needs_no_invitation(
+        &self,
+        before: &GetClusterStatusResponse,
+        choice: &ChoiceResp,
+    ) -> Result<(), String> {
+        let running = self.operator.list_running();
+        let is_short = before.wanted_copies.is_some_and(|wanted| (running.len() as u64) < wanted);
+        let staged = before.staged.iter().flat_map(|staged| &staged.nodes);
+        let placed = before.nodes.iter().filter(|node| node.role.is_some()).map(|node| &node.id);
+        let placed: Vec<&String> = placed.chain(staged).collect();
+        let has_place = |host: &usize| placed.contains(&&self.node_of(*host).to_string());
+        // No node invites while a ban does not hold.
+        if is_short && running.iter().all(has_place) && self.stolen.is_empty() {
+            return Err(format!("{REACHES_THE_GOAL}: nobody is invited for {:?}", choice.nodes));
+        }
+        Ok(())
     }
 
     /// A machine that was installed anew stands where it stood, so it must get the zone of its
