@@ -524,12 +524,9 @@ step("the undo beside the files lists and brings back only the open folder");
 
 await deleteAll();
 await page.locator(".toast").getByRole("button", { name: "Undo" }).last().click();
-await dialog.getByText("Only this object: drafts/<b>d.txt").waitFor();
-equal(await dialog.getByLabel("Deleted since").isVisible(), false);
-await button("Show the plan").click();
 await button("Restore objects").click();
 await button("<b>d.txt").waitFor();
-step("the notice of a deletion offers its undo, with one choice of time");
+step("the notice of a deletion offers its undo, without a choice of time");
 
 await open("Nodes");
 await page.getByText("Change the layout by hand").click();

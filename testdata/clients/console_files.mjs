@@ -18,9 +18,17 @@ await runScenario("a rename to a folder moves the file into it", async () => {
   const bucket = await createBucket("moves");
   await bucket.put("rn/f.txt");
   await signIn(`files/${bucket.id}/rn%2F`);
-  await beginRename("f.txt", "rn/archive/");
+  await beginRename("f.txt", "archive/");
   await submitDialog("Rename");
-  deepEqual(await bucket.list(), ["rn/archive/f.txt"]);
+  await expectText("The file is now moves/rn/archive/f.txt.");
+  await visit(`files/${bucket.id}/rn%2Farchive%2F`);
+  await beginRename("f.txt", "g.txt");
+  await submitDialog("Rename");
+  deepEqual(await bucket.list(), ["rn/archive/g.txt"]);
+  await beginRename("g.txt", "g.txt");
+  await findDialog().getByLabel("Folder").fill("other");
+  await submitDialog("Rename");
+  deepEqual(await bucket.list(), ["other/g.txt"]);
 });
 
 await runScenario("a rename refuses names that would hide the file", async () => {

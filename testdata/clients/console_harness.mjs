@@ -117,6 +117,19 @@ export async function visit(path) {
   await heading.waitForElementState("hidden");
 }
 
+/** Holds the matching requests back. `arrived` resolves at the first one, and `release` lets them pass. */
+export async function holdRequests(isHeld) {
+  const [arrival, gate] = [Promise.withResolvers(), Promise.withResolvers()];
+  await page.route("**/*", async (route) => {
+    if (isHeld(route.request())) {
+      arrival.resolve();
+      await gate.promise;
+    }
+    await route.fallback();
+  });
+  return { arrived: arrival.promise, release: gate.resolve };
+}
+
 let hasFailed = false;
 
 /** A failure is reported, and the next scenario still runs. `options` are those of the profile. */

@@ -3,7 +3,7 @@ import { deepEqual, doesNotMatch, equal } from "node:assert/strict";
 import { once } from "node:events";
 import { get as sendGet } from "node:http";
 import {
-  button, createBucket, expectText, finish, get, node, page, post, runScenario, signIn, submitDialog, submitKey, visit,
+  button, createBucket, expectText, finish, get, node, page, post, runScenario, send, signIn, submitDialog, submitKey, visit,
 } from "./console_harness.mjs";
 
 const { ENDPOINT } = process.env;
@@ -55,7 +55,7 @@ await runScenario("the history says what a change of settings changed", async ()
     [{ publicRead: { enabled: true, prefixes: [] } }, "made all objects of the bucket site public"],
     [{ publicRead: { enabled: true, prefixes: ["a/", "b/"] } }, "made the objects below a/, b/ in the bucket site public"],
     [{ publicRead: { enabled: false } }, "turned off public reading of the bucket site"],
-    [{ websiteAccess: { enabled: true, indexDocument: "index.html" } }, "turned on the website of the bucket site"],
+    [{ websiteAccess: { enabled: true, indexDocument: "index.html" } }, "configured the website of the bucket site"],
     [{ closePublicAccess: true }, "closed all public access to the bucket site"],
     [{ quotas: { maxSize: 5e9, maxObjects: 1 } }, "set the quota of the bucket site to 5 GB and 1 object"],
     [{ quotas: { maxSize: null, maxObjects: null } }, "removed the quota of the bucket site"],
@@ -69,6 +69,43 @@ await runScenario("the history says what a change of settings changed", async ()
   await expectText("admin allowed the key tablet to create buckets");
   const expected = ["created the bucket site", ...changes.map(([, text]) => text)];
   deepEqual(await searchHistory("Bucket", "site"), expected.map((text) => `admin ${text}`).reverse());
+});
+
+await runScenario("the filter finds the names that the history shows, also with a pasted space", async () => {
+  await createBucket("filtered");
+  const { secretToken } = await post("CreateAdminToken", { name: "console", scope: ["*"] });
+  await send("POST", "v2/CreateBucket", JSON.stringify({ globalAlias: "by-token" }), { authorization: `Bearer ${secretToken}` });
+  await signIn("history");
+  await expectText("The token console created the bucket by-token");
+  await page.getByLabel("Bucket", { exact: true }).fill("filtered ");
+  for (const name of ["admin ", "admin_token"]) deepEqual(await searchHistory("Key or token", name), ["admin created the bucket filtered"]);
+});
+
+await runScenario("the history says what was granted and revoked", async () => {
+  const bucket = await createBucket("granted");
+  const key = await post("CreateKey", { name: "wide" });
+  await bucket.grant(key, { read: true, write: true });
+  await bucket.grant(key, { read: true }, "2026/");
+  await post("DenyBucketKey", { bucketId: bucket.id, accessKeyId: key.accessKeyId, permissions: { read: false, write: true } });
+  await bucket.update({ publicRead: { enabled: true, prefixes: ["a/, b/"] } });
+  await signIn("history");
+  deepEqual((await searchHistory("Bucket", "granted")).slice(0, 4), [
+    "admin made the objects below “a/, b/” in the bucket granted public",
+    "admin revoked write permission for the whole bucket granted from the key wide",
+    "admin granted read permission for the objects below 2026/ in the bucket granted to the key wide",
+    "admin granted read and write permission for the whole bucket granted to the key wide",
+  ]);
+});
+
+await runScenario("the trace names the public access block that overrides a website", async () => {
+  const bucket = await createBucket("blocked.test", { websiteAccess: { enabled: true } });
+  await bucket.sendDocument("PUT", "publicAccessBlock", "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>");
+  const [{ s3Web }] = Object.values((await get("GetNodeInfo")).success);
+  const [response] = await once(sendGet({ host: new URL(node.url).hostname, port: s3Web.port, headers: { host: "blocked.test" } }), "response");
+  doesNotMatch((await response.toArray()).join(""), /access block/);
+  await signIn("trace");
+  await searchTrace("Bucket", "blocked.test");
+  await expectText("is on, but the public access block of the bucket overrides it");
 });
 
 await runScenario("the trace finds a deleted key by its name, and says that it was deleted", async () => {

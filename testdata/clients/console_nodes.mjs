@@ -144,17 +144,24 @@ step("a link signs in without a quorum");
 await page.locator(".tiles > div", { hasText: /^Copies1 of 3may lack the latest writes$/ }).waitFor();
 step("the last copy is shown without a quorum");
 
-const joinLines = [];
-for (const left of [2, 1]) {
+await openTab(viewerUrl);
+await page.getByRole("alert").getByText("mews console").waitFor();
+await openTab(mews("console").url);
+step("the refusal of a stored token names the way to sign in");
+
+// Each new machine joins at once, so the first one is running during the second answer.
+for (const [name, left] of [["cabin", 2], ["cellar", 1]]) {
   await waitUntil("a question for each destroyed node", async () => (await page.locator(".causes [data-kind=replace]").count()) === left);
+  assert.match(await page.locator(".causes > li").first().textContent(), /What has happened to/);
+  assert.doesNotMatch(await page.locator(".causes").textContent(), /has only 2 of/);
   await choice("replace").click();
   await waitForPlan();
+  await page.getByText("The entries of the history that").waitFor();
   // The remaining node may lack the last writes.
   for (const loss of await page.getByLabel("I accept the loss").all()) await loss.check();
   await button("Confirm").click();
-  joinLines.push(await readJoinLine());
+  await startMachine(name, ...(await readJoinLine()), "--name", name);
 }
-for (const [index, name] of ["cabin", "cellar"].entries()) await startMachine(name, ...joinLines[index], "--name", name);
 await choice("acceptLoss").click();
 await button("Confirm").click();
 await button("Done").click();

@@ -1,7 +1,7 @@
 // The web console, in Chromium: real nodes hang, stop and are removed, and no page hides that.
 import { doesNotMatch, equal, match, ok } from "node:assert/strict";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { button, expectText, finish, get, node, page, PHONE, post, runScenario, signIn, submitDialog, visit, waitUntil } from "./console_harness.mjs";
+import { button, expectRefusal, expectText, finish, get, node, page, PHONE, post, runScenario, signIn, submitDialog, visit, waitUntil } from "./console_harness.mjs";
 import { destroyMachine, findFreeAddresses, machines, mews, startMachine } from "./console_machines.mjs";
 
 const WORK = process.argv[4];
@@ -60,6 +60,16 @@ await runScenario("the overview says that its node hangs, until it answers", asy
   doesNotMatch(await readVisibleText(), /has not answered/);
 }, PHONE);
 
+await runScenario("a page that was opened during an outage continues afterwards", async () => {
+  await signIn("buckets");
+  await page.route("**/*", (route) => route.abort());
+  await page.getByRole("navigation").getByRole("link", { name: "Nodes" }).click();
+  await expectText("The node is not responding");
+  await expectSilence();
+  await page.unrouteAll();
+  await button("Replace office").waitFor();
+});
+
 await runScenario("the overview shows an error instead of an old verdict", async () => {
   await signIn("overview");
   await expectText("3 of 3 up");
@@ -89,6 +99,16 @@ await runScenario("the page of nodes counts only the reachable copies", async ()
   await expectText("Each object should have 3 copies. For some objects, only 2 copies are reachable now.");
 });
 
+await runScenario("a new address must lead to the missing node, and the map points to the buttons", async () => {
+  await signIn("overview");
+  await button("Its address has changed").click();
+  await page.getByLabel("New address").fill(machines.get("parents").rpc);
+  await expectRefusal("Connect", "Another node of the cluster answers");
+  await submitDialog("Cancel");
+  await page.getByRole("button", { name: "office: office is down" }).click();
+  await expectText("use the buttons at the top of the Overview");
+});
+
 await runScenario("the overview shows that a node is off on purpose, and stops asking", async () => {
   await signIn("overview");
   await button("It is off on purpose").click();
@@ -116,6 +136,18 @@ await runScenario("a gone node leaves the list once a machine with another name 
   await visit("nodes");
   await button("Replace cabin").waitFor();
   equal(await page.getByRole("rowheader", { name: "office" }).count(), 0);
+});
+
+await runScenario("only the place that lacks a machine is offered, after earlier replacements", async () => {
+  await destroyMachine("cabin");
+  const { id } = (await get("GetClusterStatus")).nodes.find(({ hostname }) => hostname === "cabin");
+  await waitUntil("the node is down", async () => (await get("GetClusterHealth")).storageNodesUp === 2);
+  const request = { node: id, isDestroyed: true };
+  await post("RemoveNode", { ...request, state: (await post("RemoveNode", request)).state });
+  await signIn("nodes");
+  await button("Replace cabin").waitFor();
+  equal(await page.getByText("gone", { exact: true }).count(), 1);
+  await joinMachines("cellar");
 });
 
 await runScenario("the overview says that its node has stopped", async () => {

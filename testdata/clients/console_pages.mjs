@@ -112,7 +112,7 @@ const burst = { entry: { time: since }, since };
 await page.route(/ListHistory/, (route) => route.fulfill({ json: { bursts: [burst], warnings: [] } }));
 const undone = page.evaluate(async (id) => (await import("./undo.js")).undoDeletions(id, "files"), files);
 await page.getByText("Show the plan").click();
-await page.getByText(`${count} objects (0 B) were deleted`).waitFor();
+await page.getByText(`${count.toLocaleString("en")} objects (0 B) were deleted`).waitFor();
 await page.getByText("Showing the first 100.").waitFor({ state: "attached" });
 await page.getByText("Restore objects").click();
 await page.getByText(`Restored ${count.toLocaleString("en")} objects.`).waitFor();

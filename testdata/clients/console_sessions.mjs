@@ -32,6 +32,13 @@ await runScenario("a used link says how to get a new one", async () => {
   await page.getByLabel("Admin token").waitFor();
 });
 
+await runScenario("a used link does not sign a tab out", async () => {
+  await signIn("buckets");
+  await page.evaluate(() => (location.hash = "#token=used"));
+  await expectText("You are still signed in");
+  await button("Sign out").waitFor();
+});
+
 await runScenario("the session of a token lasts twelve hours, and then leads to the sign-in form", async () => {
   await signIn("buckets");
   const session = await page.evaluate(async () => (await import("./api.js")).get("GetCurrentAdminTokenInfo"));

@@ -1,9 +1,9 @@
 // The web console, in Chromium: undoing deletions and overwrites without a terminal.
-import { deepEqual, doesNotMatch, equal, match } from "node:assert/strict";
+import { deepEqual, doesNotMatch, equal, match, ok } from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
-  button, createBucket, expectRefusal, expectText, findDialog, finish, get, page, PHONE, post, runScenario, signIn, submitDialog,
-  waitUntil,
+  button, createBucket, expectRefusal, expectText, findDialog, finish, get, holdRequests, page, PHONE, post, runScenario, signIn,
+  submitDialog, waitUntil,
 } from "./console_harness.mjs";
 
 /** A time between the requests before and after the call. */
@@ -82,6 +82,108 @@ await runScenario("a file that is newer than its hour's first overwrite gets a l
   equal(await bucket.read("site.css"), "earlier");
 });
 
+await runScenario("the follow-up in a result leaves the restored file alone", async () => {
+  const bucket = await createBucket("follow-up");
+  for (const key of ["report.txt", "budget.txt"]) {
+    for (const contents of ["good", "bad"]) await bucket.put(key, contents).then(markTime);
+  }
+  await openMenu(bucket);
+  await planOverwrites();
+  await expectText("Overwritten: 2 objects");
+  await findHour().first().click();
+  await readPlan();
+  await submitDialog("Restore objects");
+  await page.getByText("1 object still has contents").click();
+  await findHour().click();
+  doesNotMatch(await readPlan(), /report\.txt/);
+  await submitDialog("Restore objects");
+  deepEqual(await Promise.all(["report.txt", "budget.txt"].map(bucket.read)), ["good", "good"]);
+});
+
+await runScenario("a button reverses an undo, and its period has an end", async () => {
+  const bucket = await createBucket("reversed");
+  for (const contents of ["first", "second"]) await bucket.put("edit.txt", contents).then(markTime);
+  await openMenu(bucket);
+  await planOverwrites();
+  await findHour().click();
+  await readPlan();
+  await submitDialog("Restore objects");
+  const [request] = await Promise.all([page.waitForRequest(/UndoDeletions/), button("Reverse this undo").click()]);
+  ok(Date.parse(request.postDataJSON().until) < Date.now() + 120000);
+  await readPlan();
+  await submitDialog("Restore objects");
+  equal(await bucket.read("edit.txt"), "second");
+});
+
+await runScenario("a file's dialog leads to its earlier contents, also those that an undo has replaced", async () => {
+  const bucket = await createBucket("earlier-contents");
+  for (const contents of ["first", "second"]) {
+    for (const key of ["r.txt", "r.txt.bak"]) await bucket.put(key, contents).then(markTime);
+  }
+  await signIn(`files/${bucket.id}`);
+  for (const expected of ["first", "second"]) {
+    // The time of an undo's write is known only to the second.
+    await sleep(1100);
+    await button("r.txt").click();
+    await button("Earlier contents").click();
+    await readPlan();
+    await submitDialog("Restore objects");
+    await button("Reverse this undo").waitFor();
+    await submitDialog("Close");
+    deepEqual(await Promise.all(["r.txt", "r.txt.bak"].map(bucket.read)), [expected, "second"]);
+  }
+});
+
+await runScenario("the notice of several deleted entries restores just these", async () => {
+  const bucket = await createBucket("selected");
+  for (const key of ["secret", "AB/1", "f1", "f2", "trip/a", "trip/b"]) await bucket.put(key);
+  await bucket.delete("trip/b");
+  // The page knows the node's time only to the second.
+  await sleep(2100);
+  await signIn(`files/${bucket.id}`);
+  for (const name of ["f1", "f2", "trip/"]) await page.getByLabel(`Select ${name}`).check();
+  await button("Delete").click();
+  await submitDialog("Delete");
+  for (const key of ["secret", "AB/1"]) await bucket.delete(key);
+  await page.locator(".toast").getByRole("button", { name: "Undo" }).click();
+  match(await readPlan(), /To be restored: 3 objects/);
+  await submitDialog("Restore objects");
+  deepEqual(await bucket.list(), ["f1", "f2", "trip/a"]);
+});
+
+await runScenario("a cancelled undo says how far it got", async () => {
+  const bucket = await createBucket("halfway");
+  for (const key of "ab") await bucket.put(key);
+  await signIn(`files/${bucket.id}`);
+  await page.getByLabel("Select all").check();
+  await button("Delete").click();
+  await submitDialog("Delete");
+  await page.locator(".toast").getByRole("button", { name: "Undo" }).click();
+  await readPlan();
+  const work = await holdRequests((request) => request.url().endsWith("UndoDeletions"));
+  await button("Restore objects").click();
+  await work.arrived;
+  await submitDialog("Cancel");
+  await expectText("Stopping after the request");
+  work.release();
+  await expectText("1 of 2 objects are known to be restored");
+  deepEqual(await bucket.list(), ["a"]);
+  await submitDialog("Plan the rest");
+  match(await readPlan(), /To be restored: 1 object/);
+});
+
+await runScenario("on a phone, the menu's choice is readable and a plan opens at its title", async () => {
+  const bucket = await createBucket("small-screen");
+  const keys = [..."abcdefghij"].map((letter) => `a long name of a file/${letter}`);
+  for (const key of keys) await bucket.put(key);
+  for (const key of keys) await bucket.delete(key);
+  await openMenu(bucket);
+  await findDialog().getByRole("paragraph", { includeHidden: true }).filter({ hasText: "10 objects, by admin" }).waitFor();
+  await submitDialog("Show the plan");
+  match(await readPlan(), /deleted between .* and now /);
+  ok(await findDialog().evaluate(({ scrollTop, scrollHeight, clientHeight }) => scrollTop === 0 && scrollHeight > clientHeight));
+}, PHONE);
+
 await runScenario("a plan for another bucket replaces nothing, and blames no correct prefix", async () => {
   const bucket = await createBucket("source");
   await bucket.put("notes/a.txt", "earlier");
@@ -129,7 +231,7 @@ await runScenario("the notice of a deleted file restores no other one that begin
   await button("Delete").click();
   await submitDialog("Delete");
   await page.locator(".toast").getByRole("button", { name: "Undo" }).click();
-  await submitDialog("Show the plan");
+  await readPlan();
   await submitDialog("Restore objects");
   deepEqual(await bucket.list(), ["report.doc"]);
 });

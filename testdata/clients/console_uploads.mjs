@@ -1,7 +1,7 @@
 // The web console, in Chromium: conflicts, cancellations, lost responses and drops of uploads.
-import { deepEqual, equal } from "node:assert/strict";
+import { deepEqual, equal, ok } from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
-import { button, createBucket, expectText, finish, page, PHONE, runScenario, signIn, visit, waitUntil } from "./console_harness.mjs";
+import { button, createBucket, expectText, finish, holdRequests, page, PHONE, runScenario, signIn, visit, waitUntil } from "./console_harness.mjs";
 
 const { WORK } = process.env;
 
@@ -103,6 +103,44 @@ await runScenario("a drop works at the bottom of the page, and keeps empty folde
   for (const type of ["dragEnter", "dragOver", "drop"]) await session.send("Input.dispatchDragEvent", { type, x: 700, y: 780, data });
   await waitUntil("both are stored", async () => (await bucket.list()).length === 2);
   deepEqual(await bucket.list(), ["trip/a.txt", "trip/empty/"]);
+});
+
+await runScenario("a large folder costs only the shown rows, and one button cancels it", async () => {
+  const bucket = await createBucket("many");
+  await signIn(`files/${bucket.id}`);
+  await holdRequests((request) => request.method() === "PUT");
+  // Counts instead of times, which would depend on the machine.
+  const atFirstPanel = await page.evaluate(async (id) => {
+    const { upload, uploadPanel } = await import("./upload.js");
+    const file = new File(["x"], "x");
+    let read = 0;
+    function* listFiles() {
+      for (; read < 8000; read += 1) yield [`folder/${read}`, file];
+    }
+    const createElement = document.createElement.bind(document);
+    globalThis.createdRows = 0;
+    document.createElement = (tag) => {
+      globalThis.createdRows += tag === "li";
+      return createElement(tag);
+    };
+    upload({ id, name: "many" }, "", listFiles());
+    await new Promise((resolve) => new MutationObserver(resolve).observe(document.body, { childList: true }));
+    return { read, isShown: uploadPanel.isConnected };
+  }, bucket.id);
+  ok(atFirstPanel.isShown && atFirstPanel.read <= 200, JSON.stringify(atFirstPanel));
+  await expectText("8,000 files uploading");
+  equal(await page.evaluate(() => globalThis.createdRows), 50);
+  await button("Cancel all").click();
+  await page.locator(".uploads").waitFor({ state: "detached" });
+  await expectText("0 files were already uploaded");
+});
+
+await runScenario("the picker for folders says that it leaves out empty ones", async () => {
+  const bucket = await createBucket("picked");
+  await signIn(`files/${bucket.id}`);
+  await page.locator("input[webkitdirectory]").setInputFiles(`${WORK}/trip`);
+  await expectText("Browsers leave out empty folders");
+  await expectText("1 file uploaded.");
 });
 
 await runScenario("on a phone, the selection and the uploads both stay usable", async () => {

@@ -1,29 +1,41 @@
 // Sign-in, navigation and the life of pages.
 
+import { show as showActivity } from "./activity.js";
+import { show as showAlerts } from "./alerts.js";
 import { ApiError, estimateNodeTime, get, keySession, loadScope, permits, post, SESSION, signInWithKey, token } from "./api.js";
+import { show as showBucket } from "./bucket.js";
+import { show as showBuckets } from "./buckets.js";
 import { silenceNotice } from "./connection.js";
+import { show as showFiles } from "./files.js";
+import { show as showHistory } from "./history.js";
+import { show as showKeys } from "./keys.js";
 import { nameElement, refocus, showLive } from "./live.js";
+import { show as showMetrics } from "./metrics.js";
+import { show as showNodes } from "./nodes.js";
+import { show as showOverview } from "./overview.js";
 import { addSignOutListener, broadcastSignOut, requestSession } from "./tabs.js";
-import { button, failed, field, formatCommands, h, link, tabs } from "./ui.js";
+import { show as showTrace } from "./trace.js";
+import { button, failed, field, formatCommands, h, link, tabs, toast } from "./ui.js";
 import { stopUploads } from "./upload.js";
 
 /**
  * The pages by the first part of the URL's fragment. The navigation has those with a title, unless
- * the token lacks the scope that they need.
+ * the token lacks the scope that they need. All are loaded at the start, because a browser does not
+ * fetch a module again that has failed while the node was down.
  */
 const PAGES = {
-  overview: { title: "Overview", load: () => import("./overview.js") },
-  buckets: { title: "Buckets", load: () => import("./buckets.js") },
-  bucket: { parent: "buckets", load: () => import("./bucket.js") },
-  files: { parent: "buckets", load: () => import("./files.js") },
-  keys: { title: "Keys", load: () => import("./keys.js") },
-  nodes: { title: "Nodes", load: () => import("./nodes.js") },
-  layout: { parent: "nodes", load: () => import("./nodes.js") },
-  history: { title: "History", needs: "ListHistory", load: () => import("./history.js") },
-  trace: { title: "Trace", needs: "*", load: () => import("./trace.js") },
-  activity: { title: "Activity", load: () => import("./activity.js") },
-  metrics: { title: "Metrics", load: () => import("./metrics.js") },
-  alerts: { title: "Alerts", load: () => import("./alerts.js") },
+  overview: { title: "Overview", show: showOverview },
+  buckets: { title: "Buckets", show: showBuckets },
+  bucket: { parent: "buckets", show: showBucket },
+  files: { parent: "buckets", show: showFiles },
+  keys: { title: "Keys", show: showKeys },
+  nodes: { title: "Nodes", show: showNodes },
+  layout: { parent: "nodes", show: showNodes },
+  history: { title: "History", needs: "ListHistory", show: showHistory },
+  trace: { title: "Trace", needs: "*", show: showTrace },
+  activity: { title: "Activity", show: showActivity },
+  metrics: { title: "Metrics", show: showMetrics },
+  alerts: { title: "Alerts", show: showAlerts },
 };
 
 /** The pages of this session. An access key has no use for the others: the Admin API refuses it. */
@@ -122,7 +134,7 @@ function showLogin(message, usedToken = Boolean(token.get())) {
         await action(...Array.from(new FormData(event.target).values(), (value) => value.trim()));
         start();
       } catch (reason) {
-        error.textContent = reason.message;
+        error.replaceChildren(...formatCommands(reason.message));
         event.target.querySelector("[type=password]").select();
       }
     };
@@ -187,7 +199,7 @@ async function open() {
   const [name, ...path] = route();
   const pages = listPages();
   const shown = Object.hasOwn(pages, name) ? name : Object.keys(pages)[0];
-  const { title, parent, load } = pages[shown];
+  const { title, parent, show } = pages[shown];
   for (const each of navigation.children) {
     const isCurrent = each.dataset.page === (parent ?? shown);
     isCurrent ? each.setAttribute("aria-current", "page") : each.removeAttribute("aria-current");
@@ -204,12 +216,12 @@ async function open() {
   const focused = nameElement(main.contains(document.activeElement) ? document.activeElement : null);
   main.setAttribute("aria-busy", "true");
   try {
-    const [module] = await Promise.all([load(), loadScope()]);
+    await loadScope();
     for (const each of navigation.children) {
       const { needs } = pages[each.dataset.page];
       each.hidden = Boolean(needs) && !permits(needs);
     }
-    const content = await module.show(context);
+    const content = await show(context);
     if (own.signal.aborted) return;
     main.replaceChildren(...[content].flat(Infinity).filter(Boolean));
     refocus(main, focused);
@@ -217,6 +229,7 @@ async function open() {
     if (own.signal.aborted) return;
     if (error instanceof ApiError && error.isSignedOut) return showLogin(keySession.get() ? error.message : "The session has ended. Sign in again.");
     console.info(error);
+    addEventListener("reconnected", open, { signal: own.signal });
     main.replaceChildren(h("h1", {}, title ?? PAGES[parent].title),
       h("div", { class: "notice bad", role: "alert" }, h("p", {}, error.message), button("Try again", open)));
   } finally {
@@ -257,7 +270,10 @@ async function begin() {
       await signIn(given);
       keySession.clear();
     } catch (error) {
-      return showLogin(error.isSignedOut ? USED_LINK : error.message, true);
+      const message = error.isSignedOut ? USED_LINK : error.message;
+      if (!isSignedIn()) return showLogin(message, true);
+      start();
+      return toast([formatCommands(message), " You are still signed in as before."], "warning");
     }
   }
   isSignedIn() ? start() : takeOverSession();

@@ -1,6 +1,6 @@
 // The settings of a bucket.
 
-import { endpoints, permits, post } from "./api.js";
+import { endpoints, get, permits, post, readSetting, s3, text as readText } from "./api.js";
 import { audience, bucketName, loadBucket } from "./buckets.js";
 import { addRule, editBucket, editDocument, readDocument, removeRule, requireUnchanged } from "./editing.js";
 import { bytes, count, parseOrigin, splitList, time } from "./format.js";
@@ -10,7 +10,7 @@ import { buildPrefixCheck } from "./prefixes.js";
 import { buildQuotaForm, describeLimits, hasQuota, showUsage } from "./quota.js";
 import { ruleSettings } from "./rules.js";
 import { badge, button, checkbox, confirm, confirmWork, dialog, field, h, link, section, setting, table, toast } from "./ui.js";
-import { announceDeletion, describeWayBack, undoDeletions } from "./undo.js";
+import { describeWayBack, runDeletion, undoDeletions } from "./undo.js";
 
 /** Prefixes may contain commas, and begin or end with a space. */
 const prefixLines = (value) => value.split(/\r?\n/).filter(Boolean);
@@ -24,11 +24,26 @@ function remainingAccess(before, after, isClosingAll) {
   return hasClosed || isClosingAll ? ways.map(({ text }) => text).join("; ") : "";
 }
 
+/** Why a public setting is stored but not in force; undefined if nothing overrides it. */
+const findOverride = ({ publicAccess }, name) => publicAccess.overridden?.find(({ setting }) => setting === name)?.reason;
+
+function warnOfOverride(bucket, name) {
+  const reason = findOverride(bucket, name);
+  return reason && h("p", { class: "warning" }, `Not in force, because ${reason}.`);
+}
+
+/** Says “Saved” without a reservation only if the public setting with this name, if any, is in force. */
+function announceSave(changed, name, remaining) {
+  const reason = findOverride(changed, name);
+  if (reason) toast(`Saved, but not in force, because ${reason}.`, "warning");
+  else if (remaining) toast(`Saved, but the bucket is still public: ${remaining}.`, "warning");
+  else toast("Saved.");
+}
+
 /** For the fields of UpdateBucket that a form replaces as a whole: the field of GetBucketInfo that fills the form. */
 const FORM_SOURCES = { publicRead: "publicRead", websiteAccess: "websiteConfig", quotas: "quotas" };
 
-function edit(context, bucket, title, body, changes, action = "Save") {
-  let remaining = "";
+async function edit(context, bucket, title, body, changes, action = "Save") {
   const submit = async (values, form) => {
     const update = changes(values, form);
     const changed = await editBucket(bucket.id, (present) => {
@@ -37,14 +52,13 @@ function edit(context, bucket, title, body, changes, action = "Save") {
       }
       return update;
     });
-    remaining = remainingAccess(bucket, changed, update.closePublicAccess);
+    return { update, changed };
   };
-  return dialog({ title, body, action, submit }).then((saved) => {
-    if (!saved) return;
-    if (remaining) toast(`Saved, but the bucket is still public: ${remaining}.`, "warning");
-    else toast("Saved.");
-    context.refresh();
-  });
+  const { update, changed } = (await dialog({ title, body, action, submit })) ?? {};
+  if (!update) return;
+  const name = update.publicRead ? "prefixes" : update.websiteAccess && "website";
+  announceSave(changed, name, remainingAccess(bucket, changed, update.closePublicAccess));
+  context.refresh();
 }
 
 /** The label of a button that changes the bucket, if the token may do that. */
@@ -65,6 +79,7 @@ function keys(context, bucket) {
 
 function editPublicAccess(context, bucket) {
   const stored = bucket.publicRead;
+  const parts = listWebsiteParts(bucket.websiteConfig);
   const others = bucket.publicAccess.openings.filter(({ setting }) => setting !== "prefixes").map(({ text }) => text);
   const [literalBox, checkPrefixes] = buildPrefixCheck();
   const body = [
@@ -72,6 +87,7 @@ function editPublicAccess(context, bucket) {
     field("Limit to these prefixes", h("textarea", { name: "prefixes", rows: 3, value: stored.prefixes.join("\n") }), "One per line. Leave empty for all objects."),
     others.length > 0 && h("p", { class: "warning" }, `Regardless of the setting above, ${others.join("; ")}.`),
     checkbox("Close all public access instead (prefixes, policy, ACLs and website)", "close"),
+    parts.length > 0 && h("p", { class: "hint" }, `That also deletes ${parts.join(" and ")} from the settings of the website.`),
     literalBox,
   ];
   return edit(context, bucket, "Public access", body, (values) => {
@@ -89,35 +105,82 @@ function publicAccess(context, bucket) {
   // The badge tells of the ACLs of a private bucket, and the section of the keys has their ways.
   const isWide = ({ who, setting }) => (who === "anybody" || who === "everyKey") && (setting !== "objectAcl" || bucket.publicAccess.isPublic);
   const notes = [...bucket.ways.filter(isWide), ...limitedSites].map(({ text }) => text);
-  const state = [audience(bucket), notes.length > 0 && h("ul", {}, notes.map((text) => h("li", {}, text)))];
+  const state = [audience(bucket), notes.length > 0 && h("ul", {}, notes.map((text) => h("li", {}, text))), warnOfOverride(bucket, "prefixes")];
   return setting("Public access", state, offerUpdate("Change"), () => editPublicAccess(context, bucket));
 }
 
+/** The settings of a website that differ from those of a new one. */
+const listWebsiteParts = (config) => [
+  config?.indexDocument && config.indexDocument !== "index.html" && `the index document ${config.indexDocument}`,
+  config?.errorDocument && `the error document ${config.errorDocument}`,
+  config?.routingRules?.length > 0 && count(config.routingRules.length, "routing rule"),
+].filter(Boolean);
+
 function editWebsite(context, bucket) {
   const config = bucket.websiteConfig;
-  const body = [
-    checkbox("Serve the objects as a website", "enabled", bucket.websiteAccess),
+  const parts = listWebsiteParts(config);
+  const settings = [
     h("p", { class: "warning" }, "Anyone will be able to read all objects in this bucket."),
     field("Index document", input("index", config?.indexDocument || "index.html")),
     field("Error document", input("error", config?.errorDocument), "Optional. Shown when a page does not exist."),
   ];
-  const changes = ({ enabled, index, error }) => ({
-    websiteAccess: enabled ? { enabled: true, indexDocument: index.trim(), errorDocument: error.trim() || null } : { enabled: false },
-  });
+  const loss = h("p", { class: "warning", role: "status" }, `Turning the website off deletes ${parts.join(" and ")} from its settings. Turning it on again does not bring that back.`);
+  const showSettings = (isOn) => {
+    for (const element of settings) element.hidden = !isOn;
+    loss.hidden = isOn || parts.length === 0;
+  };
+  showSettings(bucket.websiteAccess);
+  const body = [checkbox("Serve the objects as a website", "enabled", bucket.websiteAccess, ({ target }) => showSettings(target.checked)), settings, loss];
+  const changes = ({ enabled, index, error }) => {
+    if (!enabled && !bucket.websiteAccess) throw new Error("The website is already off. To turn it on, tick the box.");
+    if (!enabled) return { websiteAccess: { enabled: false } };
+    if (error.trim().startsWith("/")) throw new Error("Enter the error document without a leading slash, as in 404.html.");
+    return { websiteAccess: { enabled: true, indexDocument: index.trim(), errorDocument: error.trim() || null } };
+  };
   return edit(context, bucket, "Website", body, changes);
 }
 
 function website(context, bucket, endpoints) {
   const url = bucket.globalAliases[0] && endpoints.website(bucket.globalAliases[0]);
-  const address = url ? link(url, url, { target: "_blank", rel: "noreferrer" }) : "This node has no website port configured.";
+  const override = warnOfOverride(bucket, "website");
+  const address = override ?? (url ? link(url, url, { target: "_blank", rel: "noreferrer" }) : "This node has no website port configured.");
   const redirect = bucket.websiteConfig?.redirectAllRequestsTo;
   if (redirect) {
     const text = `Redirects all requests to ${redirect.HostName}, and serves no objects.`;
     const turnOff = () => edit(context, bucket, "Remove the redirect", h("p", {}, text), () => ({ websiteAccess: { enabled: false } }), "Remove");
     return setting("Website", [text, " ", address], offerUpdate("Remove"), turnOff);
   }
-  const state = bucket.websiteAccess ? [badge("on", "good"), " ", address] : "Off";
+  const parts = listWebsiteParts(bucket.websiteConfig);
+  const details = parts.length > 0 && h("small", { class: "block" }, `With ${parts.join(" and ")}.`);
+  const state = bucket.websiteAccess ? [badge("on", override ? "plain" : "good"), " ", address, details] : "Off";
   return setting("Website", state, offerUpdate("Change"), () => editWebsite(context, bucket));
+}
+
+const BLOCK_EFFECTS = {
+  BlockPublicAcls: "refuses new public ACLs",
+  IgnorePublicAcls: "ignores public ACLs",
+  BlockPublicPolicy: "refuses a new public policy",
+  RestrictPublicBuckets: "overrides public prefixes, a public policy and the website",
+};
+
+const SETTING_NAMES = { prefixes: "public read access", policy: "the public policy", acl: "the bucket's public ACL", website: "the website" };
+
+/** Only for a bucket that has one. Tools such as Terraform set it, and so does closing all public access. */
+async function publicAccessBlock(context, bucket) {
+  const stored = permits("*") ? await readSetting(bucket.id, "publicAccessBlock", context) : null;
+  const effects = Object.entries(BLOCK_EFFECTS).filter(([flag]) => readText(stored, flag) === "true").map(([, effect]) => effect);
+  if (effects.length === 0) return null;
+  const listOverridden = ({ publicAccess }) => publicAccess.overridden?.map(({ setting }) => SETTING_NAMES[setting]) ?? [];
+  const waking = listOverridden(bucket);
+  const submit = async () => {
+    requireUnchanged(waking, listOverridden(await get("GetBucketInfo", { id: bucket.id })));
+    await s3("DELETE", bucket.id, { publicAccessBlock: "" });
+  };
+  const warning = `${waking.length > 0 ? `This can take effect at once: ${waking.join(", ")}. ` : ""}Anyone may then be able to read the objects that have a public ACL.`;
+  const remove = async () => {
+    if (await confirm({ title: "Remove the public access block", text: warning, action: "Remove", submit })) context.refresh();
+  };
+  return setting("Public access block", h("ul", {}, effects.map((effect) => h("li", {}, effect))), "Remove", remove);
 }
 
 function quotas(context, bucket) {
@@ -159,10 +222,10 @@ function addCorsRule(rules, added) {
 
 function cors(context, bucket) {
   const rules = bucket.corsRules ?? [];
-  const save = (change) => editBucket(bucket.id, ({ corsRules }) => ({ corsRules: change(corsRules ?? []) })).then(() => context.refresh());
+  const save = (change) => editBucket(bucket.id, ({ corsRules }) => ({ corsRules: change(corsRules ?? []) }));
   const rule = (rule) => h("li", {},
     `${rule.AllowedOrigin.join(", ")}: ${rule.AllowedMethod.join(", ")} `,
-    permits("UpdateBucket") && button("Remove", () => save((all) => removeRule(all, rule)), { class: "small", "aria-label": `Remove the rule for ${rule.AllowedOrigin.join(", ")}` }));
+    permits("UpdateBucket") && button("Remove", () => save((all) => removeRule(all, rule)).then(context.refresh), { class: "small", "aria-label": `Remove the rule for ${rule.AllowedOrigin.join(", ")}` }));
   const add = () => dialog({
     title: "Add a CORS rule",
     action: "Add",
@@ -178,7 +241,7 @@ function cors(context, bucket) {
       const added = { AllowedOrigin: origins, AllowedMethod: methods, AllowedHeader: splitList(values.headers), ExposeHeader: await fetchExposedHeaders() };
       return save((all) => addCorsRule(all, added));
     },
-  });
+  }).then((done) => done && context.refresh());
   return setting("CORS", rules.length ? h("ul", {}, rules.map(rule)) : "No CORS rules. Scripts on other websites cannot access this bucket.", offerUpdate("Add a rule"), add);
 }
 
@@ -192,9 +255,11 @@ function policy(context, bucket) {
       return policy.trim() ? policy : null;
     });
     const done = await dialog({ title: "Bucket policy", action: "Save", isWide: true, body: field("Policy in AWS JSON format", editor, "Leave empty for no policy."), submit });
-    if (done) context.refresh();
+    if (!done) return;
+    context.refresh();
+    announceSave(await get("GetBucketInfo", { id: bucket.id }), "policy");
   };
-  return setting("Policy", bucket.policy ? `A policy is set (${bucket.policy}).` : "None", permits("*") && "Change", change);
+  return setting("Policy", bucket.policy ? [`A policy is set (${bucket.policy}).`, warnOfOverride(bucket, "policy")] : "None", permits("*") && "Change", change);
 }
 
 function aliases(context, bucket) {
@@ -206,8 +271,8 @@ function aliases(context, bucket) {
     title: "Add a name",
     action: "Add",
     body: field("Name", input("name"), "Clients can access the bucket under any of its names."),
-    submit: ({ name }) => post("AddBucketAlias", { bucketId: bucket.id, globalAlias: name.trim() }).then(context.refresh),
-  });
+    submit: ({ name }) => post("AddBucketAlias", { bucketId: bucket.id, globalAlias: name.trim() }),
+  }).then((done) => done && context.refresh());
   return setting("Names", h("ul", {}, list, local), permits("AddBucketAlias") && "Add a name", add);
 }
 
@@ -233,8 +298,8 @@ function emptySetting(context, bucket) {
   const work = async (progress) => {
     hasBegun = true;
     await post("CleanupIncompleteUploads", { bucketId: bucket.id, olderThanSecs: 0 });
-    const deleted = await deleteAllVersions(bucket.id, progress);
-    announceDeletion(`The bucket is empty: ${count(deleted, "version")} deleted.`, bucket, { name, refresh: context.refresh });
+    const deleteAll = async () => `The bucket is empty: ${count(await deleteAllVersions(bucket.id, progress), "version")} deleted.`;
+    await runDeletion(bucket, { name, scopes: [{}], refresh: context.refresh }, deleteAll);
   };
   const versions = bucket.versioning && bucket.undoReach ? " Their old versions cannot be restored." : "";
   const text = `All objects and all their versions will be deleted, and incomplete uploads will be aborted. ${bucket.objectLock ? "Locked versions are kept, along with the current version of those objects. " : ""}${describeWayBack(bucket.undoReach)}${versions}`;
@@ -266,7 +331,7 @@ export async function show(context) {
   const [bucket, reach] = await Promise.all([loadBucket(context.path[0], context), endpoints(context)]);
   const name = bucketName(bucket);
   context.setTitle(name);
-  const [retention, lifecycle, ...rules] = await ruleSettings(context, bucket);
+  const [[retention, lifecycle, ...rules], block] = await Promise.all([ruleSettings(context, bucket), publicAccessBlock(context, bucket)]);
   const group = (title, kind, note, ...settings) => section(title, note && h("p", { class: "hint" }, note), h("div", { class: `settings ${kind}` }, settings));
   return [
     h("div", { class: "heading" },
@@ -277,7 +342,7 @@ export async function show(context) {
     bucket.undoReach && group("Recovery", "", null, undoSetting(context, bucket)),
     group("Settings", "", null, versioning(context, bucket), rules, quotas(context, bucket), cors(context, bucket), aliases(context, bucket)),
     group("Anonymous access", "apart warning", "These settings can make the bucket public.",
-      publicAccess(context, bucket), website(context, bucket, reach), policy(context, bucket)),
+      publicAccess(context, bucket), website(context, bucket, reach), policy(context, bucket), block),
     group("Dangerous settings", "apart bad", "These settings delete data or lock it permanently.",
       retention, lifecycle, uploads(context, bucket), emptySetting(context, bucket), remove(bucket)),
   ];

@@ -55,6 +55,11 @@ async function create({ refresh }) {
   const keys = await getAll("ListKeys");
   const name = h("input", { name: "name", required: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const options = [["", "None yet"], ...keys.map((key) => [key.id, `${key.name} (${key.id})`])];
+  let bucket = null;
+  const configure = async ({ key, versioning }) => {
+    if (versioning) await post("UpdateBucket", { versioning: "Enabled" }, { id: bucket.id });
+    if (key) await post("AllowBucketKey", { bucketId: bucket.id, accessKeyId: key, permissions: { read: true, write: true, owner: true } });
+  };
   const done = await dialog({
     title: "Create a bucket",
     action: "Create",
@@ -63,16 +68,17 @@ async function create({ refresh }) {
       field("Access key with all permissions", select("key", options, "")),
       checkbox("Keep old versions so that deleted and overwritten files can be restored", "versioning"),
     ],
-    submit: async ({ name, key, versioning }) => {
-      const bucket = await post("CreateBucket", { globalAlias: name.trim() });
-      const permissions = { read: true, write: true, owner: true };
-      if (key) await post("AllowBucketKey", { bucketId: bucket.id, accessKeyId: key, permissions });
-      if (versioning) await post("UpdateBucket", { versioning: "Enabled" }, { id: bucket.id });
+    submit: async (values) => {
+      // A retry after a refused setting continues with the same bucket.
+      bucket ??= await post("CreateBucket", { globalAlias: values.name.trim() });
+      name.readOnly = true;
+      await configure(values).catch((error) => {
+        throw new Error(`The bucket was created, but not all of its settings were saved: ${error.message}`, { cause: error });
+      });
     },
   });
-  if (!done) return;
-  toast("Bucket created.");
-  refresh();
+  if (done) toast("Bucket created.");
+  if (bucket) refresh();
 }
 
 /** The quota of the session's access key, and the settings for its S3 clients. */

@@ -2,7 +2,6 @@
 
 import { estimateNodeTime, post } from "./api.js";
 import { count, quoteForShell, timeWithAge, timeWithSeconds } from "./format.js";
-import { formatKey } from "./plan.js";
 import { prefixInput } from "./prefixes.js";
 import { checkbox, dialog, field, h, select, showWork } from "./ui.js";
 
@@ -74,8 +73,8 @@ function parsePeriod({ since, until }) {
   return { since: new Date(since).toISOString(), until: until ? new Date(Date.parse(until) + 999).toISOString() : undefined };
 }
 
-function readChoice(values, bursts, { bucketId, key }) {
-  const scope = { bucketId, key, prefix: values.prefix || undefined, to: values.to.trim() || undefined };
+function readChoice(values, bursts, { bucketId }) {
+  const scope = { bucketId, prefix: values.prefix || undefined, to: values.to.trim() || undefined };
   // A plan without a period restores nothing, and lists the times of all overwrites.
   if (values.choice === "overwrites") return { request: { ...scope, since: new Date(estimateNodeTime()).toISOString() }, wantsOverwrites: true };
   const burst = bursts[values.choice];
@@ -89,11 +88,11 @@ function readChoice(values, bursts, { bucketId, key }) {
  * Resolves with a choice, whose `request` is the body of `UndoDeletions`, or with undefined if the
  * dialog was cancelled. The options are those of `undoDeletions`.
  */
-export async function askForChoice(bucketId, title, { prefix, key, entry }) {
-  const scope = { bucketId, key, prefix: prefix || undefined };
+export async function askForChoice(bucketId, title, { prefix, entry }) {
+  const scope = { bucketId, prefix: prefix || undefined };
   const ofEntry = entry && { since: entry.firstTime ?? entry.time, until: entry.time, actor: entry.actorId };
   const { bursts, warnings, expiries, preselected } = await showWork("Looking for deletions", async ({ signal }) => {
-    const menu = await loadMenu({ bucket: bucketId, key, prefix: scope.prefix, ...ofEntry }, signal);
+    const menu = await loadMenu({ bucket: bucketId, prefix: scope.prefix, ...ofEntry }, signal);
     return { ...menu, preselected: await preselectBurst(menu.bursts, scope, signal) };
   });
   const options = [
@@ -108,7 +107,10 @@ export async function askForChoice(bucketId, title, { prefix, key, entry }) {
     field("Deleted until", timeInput("until"), "Leave empty to include everything up to now."),
   ];
   const overwriteBox = checkbox("Also restore the earlier contents of objects that were overwritten in this period", "overwrite");
+  // A phone cuts the text of the menu off.
+  const fullChoice = h("p", { class: "hint narrow-only", "aria-hidden": "true" });
   const showFields = () => {
+    fullChoice.textContent = bursts[choice.value] ? choice.selectedOptions[0].textContent : "";
     for (const element of ownTimes) element.hidden = choice.value !== "other";
     overwriteBox.hidden = choice.value === "overwrites";
   };
@@ -116,10 +118,11 @@ export async function askForChoice(bucketId, title, { prefix, key, entry }) {
   choice.addEventListener("change", showFields);
   const body = [
     field("What to undo", choice, "If a file was replaced, choose “Overwritten objects”."),
-    expiries && describeExpiries(expiries, prefix ?? key),
+    fullChoice,
+    expiries && describeExpiries(expiries, prefix),
     warnings.map((text) => h("p", { class: "warning" }, text)),
     ownTimes,
-    key ? h("p", {}, "Only this object: ", formatKey(key)) : field("Limit to prefix", prefixInput(prefix), "Leave empty for all objects."),
+    field("Limit to prefix", prefixInput(prefix), "Leave empty for all objects."),
     overwriteBox,
     field("Restore into another bucket", h("input", { name: "to", autocomplete: "off", autocapitalize: "off", spellcheck: "false" }),
       "Leave empty to use the same bucket. The bucket is created if it does not exist."),

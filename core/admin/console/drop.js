@@ -2,27 +2,31 @@
 
 import { failed } from "./ui.js";
 
-/** The `files` of a drop, each with its path inside dropped folders, and its `emptyFolders`. */
-async function readDrop(items) {
-  const [files, emptyFolders] = [[], []];
-  const walk = async (entry, parent) => {
-    const path = parent + entry.name;
-    if (entry.isFile) {
-      files.push([path, await new Promise((resolve, reject) => entry.file(resolve, reject))]);
-      return;
-    }
-    const reader = entry.createReader();
-    const readBatch = () => new Promise((resolve, reject) => reader.readEntries(resolve, reject));
-    let batch = await readBatch();
-    if (batch.length === 0) emptyFolders.push(`${path}/`);
-    for (; batch.length > 0; batch = await readBatch()) {
-      for (const each of batch) await walk(each, `${path}/`);
-    }
-  };
+/** Yields the path and the `File` of each file in an entry, and adds its `emptyFolders`. */
+async function* walkEntry(entry, parent, emptyFolders) {
+  const path = parent + entry.name;
+  if (entry.isFile) {
+    yield [path, await new Promise((resolve, reject) => entry.file(resolve, reject))];
+    return;
+  }
+  const reader = entry.createReader();
+  const readBatch = () => new Promise((resolve, reject) => reader.readEntries(resolve, reject));
+  let batch = await readBatch();
+  if (batch.length === 0) emptyFolders.push(`${path}/`);
+  for (; batch.length > 0; batch = await readBatch()) {
+    for (const each of batch) yield* walkEntry(each, `${path}/`, emptyFolders);
+  }
+}
+
+/** The `files` of a drop, which are read as they are needed. Afterwards, it has its `emptyFolders`. */
+function readDrop(items) {
   // The browser empties the items once the event has been handled.
   const entries = Array.from(items, (item) => item.webkitGetAsEntry()).filter(Boolean);
-  for (const entry of entries) await walk(entry, "");
-  return { files, emptyFolders };
+  const emptyFolders = [];
+  async function* walkEntries() {
+    for (const entry of entries) yield* walkEntry(entry, "", emptyFolders);
+  }
+  return { files: walkEntries(), emptyFolders };
 }
 
 /**
@@ -40,5 +44,5 @@ export function acceptDrops(area, signal, accept) {
   }, { signal });
   listen("dragover");
   listen("dragleave");
-  listen("drop", ({ dataTransfer }) => readDrop(dataTransfer.items).then(accept).catch(failed));
+  listen("drop", ({ dataTransfer }) => accept(readDrop(dataTransfer.items)).catch(failed));
 }

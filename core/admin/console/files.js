@@ -5,12 +5,12 @@ import { bucketName, isGranted, loadBucket } from "./buckets.js";
 import { acceptDrops } from "./drop.js";
 import { baseName, bytes, checkPath, count, folders, number, sorted, time } from "./format.js";
 import { drawIcon, guessKind } from "./icons.js";
-import { openObject } from "./object.js";
-import { archiveEntries, createFolder, deleteEntries, folderEntry, listPages } from "./operations.js";
+import { confirmDeletion, openObject } from "./object.js";
+import { archiveEntries, createFolder, deleteEntries, folderEntry, hasKeysBelow, listPages } from "./operations.js";
 import { restoreEntries } from "./restore.js";
-import { badge, button, checkbox, confirmWork, dialog, failed, field, h, link, showWork, toast } from "./ui.js";
-import { announceDeletion, describeWayBack, undoDeletions } from "./undo.js";
-import { upload } from "./upload.js";
+import { badge, button, checkbox, dialog, failed, field, h, jumpButton, link, showWork, toast } from "./ui.js";
+import { undoDeletions } from "./undo.js";
+import { upload, uploadPanel } from "./upload.js";
 
 /** The entries that are loaded without asking. S3 sorts only by name, so other orders need all of them. */
 const LOADED = 10000;
@@ -76,8 +76,9 @@ class Folder {
     Object.assign(this, { limit: LOADED, first: 0, deselected: 0, isGrid: localStorage.getItem(VIEW) === "grid", mayWrite: isGranted(bucket, "write", prefix) });
     // `entries` has the matches of the search among these two maps: the folder's first entries, and those of `searchByPrefix`.
     Object.assign(this, { loaded: new Map(), prefixMatches: new Map(), hasAllPrefixMatches: false });
-    this.body = h("div", { class: "files", "aria-live": "off" });
+    this.body = h("div", { class: "files", "aria-live": "off", tabindex: -1 });
     this.selection = h("div", { class: "selection row" });
+    this.jump = jumpButton("Go to the actions", () => this.selection);
     this.thumbnails = new IntersectionObserver((all) => all.filter(({ isIntersecting }) => isIntersecting).forEach(({ target }) => this.loadThumbnail(target)));
     context.signal.addEventListener("abort", () => this.thumbnails.disconnect());
     // An upload may have begun on an earlier visit to the folder.
@@ -166,12 +167,11 @@ class Folder {
   };
 
   add(files) {
-    upload({ id: this.bucket.id, name: bucketName(this.bucket) }, files.map(([path, file]) => [this.prefix + path, file]));
+    return upload({ id: this.bucket.id, name: bucketName(this.bucket) }, this.prefix, files);
   }
 
   async addDropped({ files, emptyFolders }) {
-    if (files.length > 0) this.add(files);
-    if (emptyFolders.length === 0) return;
+    if (!(await this.add(files)) || emptyFolders.length === 0) return;
     for (const path of emptyFolders) await createFolder(this.bucket.id, this.prefix + path);
     toast(`${count(emptyFolders.length, "empty folder")} added.`);
     this.stored();
@@ -182,7 +182,9 @@ class Folder {
     const submit = async ({ name }) => {
       if (!name.trim() || name.includes("/")) throw new Error("Enter a name without a slash.");
       checkPath(name.trim());
-      if (!(await createFolder(this.bucket.id, `${this.prefix}${name.trim()}/`))) throw new Error("A folder with this name already exists.");
+      const key = `${this.prefix}${name.trim()}/`;
+      // Most folders have no key of their own.
+      if ((await hasKeysBelow(this.bucket.id, key)) || !(await createFolder(this.bucket.id, key))) throw new Error("A folder with this name already exists.");
     };
     if (await dialog({ title: "Create a folder", body, action: "Create", submit })) this.reload();
   }
@@ -210,18 +212,12 @@ class Folder {
     const chosen = this.chosen.filter(({ isDeleted }) => !isDeleted);
     if (chosen.length === 0) return toast("The selected files are already deleted.", "warning");
     const what = chosen.length === 1 ? `“${chosen[0].name}”` : count(chosen.length, "entry", "entries");
-    const inFolders = chosen.some(({ isFolder }) => isFolder) ? "All objects in the selected folders will also be deleted. " : "";
-    const kept = this.bucket.versioning === "Enabled" ? "Old versions are kept. To restore them, turn on “Show deleted”." : describeWayBack(this.bucket.undoReach);
-    let hasBegun = false;
-    const work = async (progress) => {
-      hasBegun = true;
-      const deleted = await deleteEntries(this.bucket.id, chosen, progress);
-      const [{ key, isFolder }] = chosen;
-      const scope = chosen.length > 1 ? { prefix: this.prefix } : { [isFolder ? "prefix" : "key"]: key };
-      announceDeletion(`${count(deleted, "object")} deleted.`, this.bucket, { name: bucketName(this.bucket), ...scope, refresh: this.reload });
-    };
-    await confirmWork({ title: `Delete ${what}?`, text: inFolders + kept, action: "Delete", work });
-    if (hasBegun) this.reload();
+    const warning = chosen.some(({ isFolder }) => isFolder) ? "All objects in the selected folders will also be deleted. " : "";
+    // Each scope costs its undo a request.
+    const isWholeFolder = chosen.length > SHOWN && chosen.length === this.loaded.size && !this.hasMore && !this.search;
+    const scopes = isWholeFolder ? [{ prefix: this.prefix }] : chosen.map(({ key, isFolder }) => (isFolder ? { prefix: key } : { key }));
+    const deleteChosen = async (progress) => `${count(await deleteEntries(this.bucket.id, chosen, progress), "object")} deleted.`;
+    if (await confirmDeletion(this.bucket, { title: `Delete ${what}?`, warning, scopes, refresh: this.reload }, deleteChosen)) this.reload();
   }
 
   async restore() {
@@ -233,9 +229,10 @@ class Folder {
     if (await undoDeletions(bucket.id, bucketName(bucket), { prefix })) this.reload();
   }
 
-  toggle(keys, isOn) {
+  toggle(keys, box) {
     this.deselected = 0;
-    for (const key of keys) isOn ? this.selected.add(key) : this.selected.delete(key);
+    for (const key of keys) box.checked ? this.selected.add(key) : this.selected.delete(key);
+    (box.closest("label") ?? box).after(this.jump);
     this.drawSelection();
   }
 
@@ -247,6 +244,7 @@ class Folder {
     this.all.indeterminate = selected.size > 0 && !this.all.checked;
     const mayWrite = this.chosen.some(({ key }) => isGranted(this.bucket, "write", key));
     this.selection.hidden = selected.size === 0;
+    this.jump.hidden = selected.size === 0;
     this.selection.replaceChildren(...[
       h("span", { role: "status" }, `${number(selected.size)} selected${this.all.checked && this.hasMore ? ", not the whole folder" : ""}`),
       button("Download", () => this.download()),
@@ -269,7 +267,7 @@ class Folder {
   }
 
   selectBox({ key, name }) {
-    const box = h("input", { type: "checkbox", "aria-label": `Select ${name}`, id: `select-${key}`, onchange: (event) => this.toggle([key], event.target.checked) });
+    const box = h("input", { type: "checkbox", "aria-label": `Select ${name}`, id: `select-${key}`, onchange: (event) => this.toggle([key], event.target) });
     this.boxes.set(key, box);
     return box;
   }
@@ -277,8 +275,8 @@ class Folder {
   /** The link or button that opens an entry. */
   opener(entry, content) {
     if (entry.isFolder) return link(content, folderUrl(this.bucket.id, entry.key), { class: "entry" });
-    const open = () => openObject(this.bucket, entry, this.entries.filter(({ isFolder }) => !isFolder), this.reload).then((changed) => changed && this.reload());
-    return button(content, open, { class: "link entry" });
+    const open = () => openObject(this.bucket, entry, this.entries.filter(({ isFolder }) => !isFolder), this.reload);
+    return button(content, open, { class: "link entry", id: `open-${entry.key}` });
   }
 
   row(entry) {
@@ -344,7 +342,7 @@ class Folder {
     const shown = entries.slice(this.first, this.first + SHOWN);
     this.thumbnails.disconnect();
     this.boxes = new Map();
-    this.all = h("input", { type: "checkbox", "aria-label": "Select all", id: "select-all", onchange: (event) => this.toggle(entries.map(({ key }) => key), event.target.checked) });
+    this.all = h("input", { type: "checkbox", "aria-label": "Select all", id: "select-all", onchange: (event) => this.toggle(entries.map(({ key }) => key), event.target) });
     const grid = () => [h("label", { class: "checkbox" }, this.all, "Select all"), h("ul", { class: "gallery" }, shown.map((entry) => this.tile(entry)))];
     const table = () => [h("div", { class: "table" }, h("table", {},
       h("thead", {}, h("tr", {}, h("th", { class: "select" }, this.all), this.heading("Name", "name"), this.heading("Size", "size", "number"), this.heading("Modified", "modified", "time"))),
@@ -354,14 +352,16 @@ class Folder {
       h("p", { class: "warning", role: "status" }, `The search has hidden and deselected ${count(this.deselected, "entry", "entries")}.`);
     this.body.replaceChildren(...[this.coverage(), deselection, ...content, this.selection].filter(Boolean));
     this.drawSelection();
-    if (focused) document.getElementById(focused)?.focus({ preventScroll: true });
+    // The focused entry may be gone. The keyboard then continues in the list, and not at the top of the page.
+    if (focused !== null) (document.getElementById(focused) ?? this.body).focus({ preventScroll: true });
   }
 
   toolbar() {
     const pick = (properties) => {
       const input = h("input", { type: "file", multiple: true, hidden: true, ...properties });
       input.addEventListener("change", () => {
-        this.add(Array.from(input.files, (file) => [file.webkitRelativePath || file.name, file]));
+        this.add([...input.files].values().map((file) => [file.webkitRelativePath || file.name, file])).catch(failed);
+        if (properties.webkitdirectory) toast("Browsers leave out empty folders here. To keep them, drop the folder onto the page.", "plain");
         input.value = "";
       });
       return input;
@@ -386,6 +386,7 @@ class Folder {
       this.mayWrite && h("span", { class: "row" }, files, folder,
         button("Upload files", () => files.click(), { class: "primary" }),
         button("Upload a folder", () => folder.click()),
+        jumpButton("Go to the uploads", () => uploadPanel, "to-uploads"),
         button("New folder", () => this.newFolder()),
         this.bucket.undoReach && permits("UndoDeletions") && button("Undo deletions", () => this.undo())),
       h("span", { class: "row filters" }, search,

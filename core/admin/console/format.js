@@ -70,15 +70,18 @@ export function parseWhole(text, label, max) {
 export function describeOddPrefix(bucket, prefix) {
   const path = prefix.trim().replace(/^s3:\/\//, "").replace(/^(\.\/)*\/*/, "");
   const [plain] = (path.startsWith(`${bucket}/`) ? path.slice(bucket.length + 1) : path).split("*");
-  if (plain === prefix) return null;
+  if (plain === prefix) return prefix.includes(",") ? `“${prefix}” is taken as one prefix, with its comma. Enter each prefix by itself.` : null;
   const warning = `The prefix “${prefix}” is taken literally: it needs no bucket name, leading slash, wildcard or surrounding space.`;
   // `logs/` would delete or publish more than `logs/*.tmp` was meant to.
   const isWider = plain === "" || prefix.trim().replace(/\*+$/, "").includes("*");
   return isWider ? warning : `${warning} Did you mean “${plain}”?`;
 }
 
-/** Quotes a prefix whose spaces would be invisible. */
-export const formatPrefix = (prefix) => (prefix === prefix.trim() ? prefix : `“${prefix}”`);
+/** Quotes a prefix whose spaces would be invisible, or that would look like two. */
+export const formatPrefix = (prefix) => (prefix === prefix.trim() && !prefix.includes(",") ? prefix : `“${prefix}”`);
+
+/** The words before a prefix. One without a final slash is no folder: `2026` also covers `2026-private/`. */
+export const introducePrefix = (prefix) => (prefix.trim().endsWith("/") ? "below" : "with the prefix");
 
 /** The bytes of a size such as `1.5 TB` or `20GiB`; null if it is none, or beyond 64 bits. */
 export function parseBytes(text) {
@@ -218,7 +221,7 @@ export function crc32(bytes) {
 export function describeGrants({ permissions, prefixes }) {
   const words = ({ read, write, owner }) => [read && "read", write && "write", owner && "settings"].filter(Boolean).join(", ");
   const all = [permissions, ...prefixes].filter(words);
-  return all.map((grant) => ({ ...grant, text: grant.prefix ? `${words(grant)} below ${formatPrefix(grant.prefix)}` : words(grant) }));
+  return all.map((grant) => ({ ...grant, text: grant.prefix ? `${words(grant)} ${introducePrefix(grant.prefix)} ${formatPrefix(grant.prefix)}` : words(grant) }));
 }
 
 /** A warning about an address that only this machine reaches. */
@@ -231,13 +234,14 @@ export function localHint(endpoint) {
 export const quoteForShell = (text) => (/^[\w+/=.:@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
 /** Settings for clients, by the name of the program. */
-export function clientSettings({ endpoint, region, id, secret, bucket = "BUCKET" }) {
+export function clientSettings({ endpoint, region, id, secret, bucket = "BUCKET", prefix = "" }) {
+  const path = prefix ? `${bucket}/${prefix}` : bucket;
   const exports = `export AWS_ACCESS_KEY_ID=${quoteForShell(id)}
 export AWS_SECRET_ACCESS_KEY=${quoteForShell(secret)}
 export AWS_DEFAULT_REGION=${quoteForShell(region)}`;
   return {
     "aws-cli": `${exports}
-aws --endpoint-url ${quoteForShell(endpoint)} s3 ls ${quoteForShell(`s3://${bucket}`)}`,
+aws --endpoint-url ${quoteForShell(endpoint)} s3 ls ${quoteForShell(`s3://${path}`)}`,
     rclone: `# ~/.config/rclone/rclone.conf
 [mews]
 type = s3
@@ -247,7 +251,7 @@ region = ${region}
 access_key_id = ${id}
 secret_access_key = ${secret}`,
     restic: `${exports}
-restic -r ${quoteForShell(`s3:${endpoint}/${bucket}`)} init`,
+restic -r ${quoteForShell(`s3:${endpoint}/${path}`)} init`,
     ".env": `S3_ENDPOINT=${quoteForShell(endpoint)}
 S3_REGION=${quoteForShell(region)}
 S3_BUCKET=${quoteForShell(bucket)}

@@ -1,8 +1,9 @@
 // The grants of access keys, for whole buckets and for prefixes.
 
-import { getAll, permits, post } from "./api.js";
+import { get, getAll, permits, post } from "./api.js";
 import { bucketName } from "./buckets.js";
-import { describeGrants, formatPrefix } from "./format.js";
+import { requireUnchanged } from "./editing.js";
+import { describeGrants, formatPrefix, introducePrefix } from "./format.js";
 import { buildPrefixCheck, prefixInput } from "./prefixes.js";
 import { button, checkbox, dialog, field, h, select, toast } from "./ui.js";
 
@@ -28,12 +29,25 @@ function warnOfWiderGrants(grants, limited) {
   if (wider.length > 0) toast(`Saved, but the key still has a wider grant: ${texts.join("; ")}. Change that grant to limit the key.`, "warning");
 }
 
+/** The present grants of a key for a bucket. A token may have the call of either page that shows them. */
+async function fetchGrants(accessKeyId, bucketId) {
+  if (permits("GetBucketInfo")) return (await get("GetBucketInfo", { id: bucketId })).keys.find((key) => key.accessKeyId === accessKeyId);
+  const key = (await getAll("ListKeysInfo")).find((each) => each.accessKeyId === accessKeyId);
+  return key?.buckets.find(({ id }) => id === bucketId);
+}
+
+const listGrantTexts = (grants) => (grants ? describeGrants(grants).map(({ text }) => text) : []);
+
 async function changeGrant(context, key, bucket, grant, grants) {
   const narrower = grants.prefixes.filter((other) => isWider(grant, other));
   const send = (call, prefix, permissions) => permissions && post(call, { bucketId: bucket.id, accessKeyId: key.accessKeyId, prefix, permissions });
+  let hasBegun = false;
   const submit = async (values) => {
+    // The calls below change only what the page shows. After a failure, they are repeated over their own changes.
+    if (!hasBegun) requireUnchanged(listGrantTexts(grants), listGrantTexts(await fetchGrants(key.accessKeyId, bucket.id)));
+    hasBegun = true;
     const isRevoked = (name) => grant[name] && !values[name];
-    await send("AllowBucketKey", grant.prefix, selectPermissions((name) => values[name]));
+    await send("AllowBucketKey", grant.prefix, selectPermissions((name) => values[name] && !grant[name]));
     try {
       await send("DenyBucketKey", grant.prefix, selectPermissions(isRevoked));
     } catch (error) {
@@ -46,7 +60,7 @@ async function changeGrant(context, key, bucket, grant, grants) {
     return values;
   };
   const saved = await dialog({
-    title: `${key.name} in ${bucketName(bucket)}${grant.prefix ? `, below ${formatPrefix(grant.prefix)}` : ""}`,
+    title: `${key.name} in ${bucketName(bucket)}${grant.prefix ? `, ${introducePrefix(grant.prefix)} ${formatPrefix(grant.prefix)}` : ""}`,
     action: "Save",
     body: [
       permissionBoxes(grant),

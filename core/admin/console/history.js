@@ -58,7 +58,9 @@ export async function show({ signal }) {
   };
   const onsubmit = (event) => {
     event.preventDefault();
-    search(Object.fromEntries([...new FormData(event.target)].filter(([, value]) => value))).catch(failed);
+    // A pasted name may have a space around it, whereas that of a prefix counts.
+    const values = [...new FormData(event.target)].map(([name, value]) => [name, name === "prefix" ? value : value.trim()]);
+    search(Object.fromEntries(values.filter(([, value]) => value))).catch(failed);
   };
   const input = (name, type = "text") => h("input", { name, type, autocapitalize: "off", spellcheck: "false" });
   await search({});

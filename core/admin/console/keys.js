@@ -1,6 +1,6 @@
 // Access keys, their grants, and the admin tokens.
 
-import { endpoints, get, getAll, permits, post } from "./api.js";
+import { endpoints, estimateNodeTime, get, getAll, permits, post } from "./api.js";
 import { bucketName } from "./buckets.js";
 import { bytes, clientSettings, count, exactTime, localHint, time } from "./format.js";
 import { addGrant, buildPrefixField, grantButtons } from "./grants.js";
@@ -14,12 +14,16 @@ const LIVES = [["", "Never"], ["1", "In a day"], ["7", "In a week"], ["30", "In 
 /** How long the old secret stays valid after a rotation, in days. */
 const OVERLAPS = [["0", "Immediately"], ["1", "In a day"], ["7", "In a week"], ["30", "In 30 days"]];
 
-const expiry = (days) => (days ? new Date(Date.now() + days * 86400000).toISOString() : undefined);
+const expiry = (days) => (days ? new Date(estimateNodeTime() + days * 86400000).toISOString() : undefined);
 
-async function showSecret(key, bucket) {
+const showTime = (iso) => h("span", { class: "unbroken" }, time(iso));
+
+const showExpiry = ({ expiration, expired }) => (expired ? badge("expired", "bad") : expiration ? showTime(expiration) : "never");
+
+async function showSecret(key, bucket, prefix) {
   const { s3, region } = await endpoints();
-  const settings = clientSettings({ endpoint: s3 ?? "https://S3-ENDPOINT", region, id: key.accessKeyId, secret: key.secretAccessKey, bucket });
-  const fields = { Endpoint: s3 ?? "–", Region: region, Bucket: bucket ?? "your bucket name", "Access key ID": key.accessKeyId, "Secret key": key.secretAccessKey };
+  const settings = clientSettings({ endpoint: s3 ?? "https://S3-ENDPOINT", region, id: key.accessKeyId, secret: key.secretAccessKey, bucket, prefix });
+  const fields = { Endpoint: s3 ?? "–", Region: region, Bucket: bucket ?? "your bucket name", ...(prefix && { Prefix: prefix }), "Access key ID": key.accessKeyId, "Secret key": key.secretAccessKey };
   const contents = {
     "Other apps": h("dl", { class: "secret" }, Object.entries(fields).map(([name, text]) => [h("dt", {}, name), h("dd", {}, copyable(text))])),
     ...Object.fromEntries(Object.entries(settings).map(([name, text]) => [name, copyable(text)])),
@@ -30,6 +34,7 @@ async function showSecret(key, bucket) {
     isWide: true,
     body: [
       h("h3", {}, "Client settings"),
+      prefix && h("p", {}, "This key only has access to ", h("code", {}, `${bucket}/${prefix}`), ", so give that path to each client. Listing the whole bucket is refused."),
       localHint(s3) && h("p", { class: "warning" }, localHint(s3)),
       tabs("Clients", contents),
     ],
@@ -65,11 +70,11 @@ async function create(context, buckets, keys) {
       created ??= await post("CreateKey", { name: name.trim(), expiration: expiry(days), allow });
       const grant = { prefix: prefix || undefined, permissions: { read: true, write: access === "write" } };
       if (bucket) await post("AllowBucketKey", { bucketId: bucket.id, accessKeyId: created.accessKeyId, ...grant });
-      return { ...created, bucket };
+      return { ...created, bucket, prefix: bucket && grant.prefix };
     },
   });
   if (!key) return created && context.refresh();
-  await showSecret(key, key.bucket && bucketName(key.bucket));
+  await showSecret(key, key.bucket && bucketName(key.bucket), key.prefix);
   if (keys.some(({ name }) => name === key.name)) toast(`Another key is already named “${key.name}”. Rename one of them, or you will have to use their IDs in commands.`, "warning");
   context.refresh();
 }
@@ -156,8 +161,8 @@ function describeTraffic({ keys, since, missingNodes }, accessKeyId) {
   return [
     link(`${isComplete ? "" : "at least "}${count(traffic.requests, "request")}`, `#/trace/${encodeURIComponent(accessKeyId)}`),
     hint(`${bytes(traffic.bytesReceived)} in, ${bytes(traffic.bytesSent)} out`),
-    hint(`counted since ${time(traffic.since)}`),
-    hint(`last used ${time(traffic.lastUsed)}${isLastUseKnown ? "" : " or later"}`),
+    hint(["counted since ", showTime(traffic.since)]),
+    hint(["last used ", showTime(traffic.lastUsed), !isLastUseKnown && " or later"]),
   ];
 }
 
@@ -195,7 +200,7 @@ function keyTable(context, keys, buckets, traffic) {
     return items.length > 0 ? h("ul", { class: "grants" }, items) : "none";
   };
   const name = (key) => [
-    permits("UpdateKey") ? button(key.name || key.accessKeyId, () => manage(context, key), { class: "link" }) : key.name,
+    permits("UpdateKey") ? button(key.name || key.accessKeyId, () => manage(context, key), { class: "link key-name" }) : key.name,
     h("code", { class: "hint block" }, key.accessKeyId),
     key.previousSecretExpiration && h("small", { class: "warning block" }, `The old secret is valid until ${time(key.previousSecretExpiration)}.`),
   ];
@@ -210,7 +215,7 @@ function keyTable(context, keys, buckets, traffic) {
     { label: "Grants", cell: grantsOf },
     { label: "Quota", cell: (key) => (hasQuota(key.quotas) ? showKeyQuota(key, nameBuckets(key)) : "none") },
     ...(traffic ? [traffic.column] : []),
-    { label: "Expires", cell: ({ expiration, expired }) => (expired ? badge("expired", "bad") : expiration ? time(expiration) : "never") },
+    { label: "Expires", cell: showExpiry },
     { label: "Actions", cell: listActions },
   ];
   return table(columns, keys.toSorted((a, b) => a.name.localeCompare(b.name)), { empty: "No access keys yet. S3 clients need one." });
@@ -251,8 +256,8 @@ function tokens(context, all, own) {
   const columns = [
     { label: "Name", main: true, cell: ({ name, parent }) => [name, parent && h("small", { class: "block" }, `session of ${nameParent(parent)}`)] },
     { label: "Scope", cell: ({ scope }) => (scope.length > 3 ? `${scope.length} calls` : scope.join(", ").replace("*", "everything")) },
-    { label: "Created", cell: ({ id, created }) => [time(created), id && id === own && [" ", badge("this session", "good")]] },
-    { label: "Expires", cell: ({ expiration, expired }) => (expired ? badge("expired", "bad") : expiration ? time(expiration) : "never") },
+    { label: "Created", cell: ({ id, created }) => [showTime(created), id && id === own && [" ", badge("this session", "good")]] },
+    { label: "Expires", cell: showExpiry },
     { label: "Delete", cell: (token) => token.id && permits("DeleteAdminToken") && button("Delete", () => remove(token), { class: "small", "aria-label": `Delete ${token.name}` }) },
   ];
   return section("Admin tokens", h("p", {}, "Admin tokens are used by this console, ", h("code", {}, "mews"), " and monitoring. S3 clients use access keys."),

@@ -2,10 +2,10 @@
 
 import { elements, s3, text, xml } from "./api.js";
 import { bucketName } from "./buckets.js";
-import { addRule, editDocument, removeRule } from "./editing.js";
-import { count, formatPrefix, givenBytes, parseWhole } from "./format.js";
+import { editDocument, removeRule } from "./editing.js";
+import { count, formatPrefix, givenBytes, introducePrefix, parseWhole } from "./format.js";
 import { buildPrefixCheck, prefixInput } from "./prefixes.js";
-import { button, dialog, field, h, setting } from "./ui.js";
+import { button, dialog, field, h, setting, toast } from "./ui.js";
 import { describeWayBack } from "./undo.js";
 
 /** A hundred years. */
@@ -18,7 +18,7 @@ function describeFilter(rule) {
   const prefix = text(rule, "Prefix");
   const describeSize = (words, name) => text(rule, name) && `${words} ${givenBytes(Number(text(rule, name)))}`;
   const conditions = [
-    prefix && `below ${formatPrefix(prefix)}`,
+    prefix && `${introducePrefix(prefix)} ${formatPrefix(prefix)}`,
     ...elements(rule, "Tag").map((tag) => `with the tag ${text(tag, "Key")}=${text(tag, "Value")}`),
     describeSize("larger than", "ObjectSizeGreaterThan"),
     describeSize("smaller than", "ObjectSizeLessThan"),
@@ -66,6 +66,41 @@ function buildRule(values) {
   return xml("Rule", [xml("ID", `console-${Date.now()}`), filter, xml("Status", "Enabled"), ...effects]);
 }
 
+const EFFECTS = "Expiration, NoncurrentVersionExpiration, AbortIncompleteMultipartUpload";
+
+/** The elements with the number of days of each effect. */
+const AGES = ["Days", "NoncurrentDays", "DaysAfterInitiation"];
+
+const readPrefix = (rule) => text(rule, "Prefix") ?? "";
+
+const isEnabled = (rule) => text(rule, "Status") === "Enabled";
+
+/** Whether a rule covers just the objects of a prefix, without further conditions. */
+const hasOnlyPrefix = (rule, prefix) => readPrefix(rule) === prefix && !rule.querySelector("Tag, ObjectSizeGreaterThan, ObjectSizeLessThan");
+
+/**
+ * Of two rules, the shorter one would win. So the ages of the new rule replace those that other
+ * rules have for the same prefix, as in `mews bucket expire`. Their other effects stay.
+ */
+function replaceAges(rules, added) {
+  for (const rule of rules.filter((each) => isEnabled(each) && hasOnlyPrefix(each, readPrefix(added)))) {
+    const ages = AGES.filter((name) => text(added, name)).flatMap((name) => elements(rule, name));
+    for (const { parentNode: effect } of ages) {
+      if (!text(effect, "NewerNoncurrentVersions")) effect.remove();
+    }
+    // The new rule removes the delete markers, too.
+    if (ages.length > 0 && text(added, "NoncurrentDays")) elements(rule, "ExpiredObjectDeleteMarker")[0]?.parentNode.remove();
+  }
+  return [...rules.filter((rule) => rule.querySelector(EFFECTS)), added];
+}
+
+/** The other rules that delete some of the same objects or versions sooner. */
+function listShorterRules(rules, added) {
+  const sharesKeys = (rule) => readPrefix(rule).startsWith(readPrefix(added)) || readPrefix(added).startsWith(readPrefix(rule));
+  const isSooner = (rule) => AGES.some((name) => Number(text(rule, name)) < Number(text(added, name))) || (text(rule, "Date") && text(added, "Days"));
+  return rules.filter((rule) => isEnabled(rule) && sharesKeys(rule) && isSooner(rule));
+}
+
 function askForRule(bucket, save) {
   const daysInput = (name) => h("input", { name, autocomplete: "off", inputmode: "numeric" });
   const [literalBox, checkPrefixes] = buildPrefixCheck();
@@ -75,16 +110,19 @@ function askForRule(bucket, save) {
     body: [
       h("p", {}, "The rule also applies to existing objects and versions. Any that are old enough will be deleted within a day."),
       h("p", {}, describeWayBack(bucket.undoReach), bucket.undoReach && " Remove the rule before you undo. Old versions cannot be restored."),
-      field("Prefix", prefixInput(), "Leave empty for all objects."),
+      field("Prefix", prefixInput(), "Leave empty for all objects. The days replace those of an earlier rule for the same prefix."),
       field("Delete objects after (days)", daysInput("days")),
       field("Delete old versions after (days)", daysInput("versions")),
       field("Abort incomplete uploads after (days)", daysInput("uploads")),
       literalBox,
     ],
-    submit: (values) => {
+    submit: async (values) => {
       const added = buildRule(values);
       checkPrefixes(bucketName(bucket), [values.prefix]);
-      return save((all) => addRule(all, added, (rule) => text(rule, "ID")));
+      let saved = [];
+      await save((all) => (saved = replaceAges(all, added)));
+      const shorter = listShorterRules(saved, added).map(describeRule);
+      if (shorter.length > 0) toast(`Saved, but another rule acts sooner: ${shorter.join("; ")}.`, "warning");
     },
   });
 }

@@ -1,7 +1,7 @@
 // The zones with their disks, and the lines between them. Trouble has a colour and words, and a click gives the remedy.
 
 import { count, millis, rateDisk } from "./format.js";
-import { dialog, formatCommands, h, svg } from "./ui.js";
+import { dialog, formatCommands, h, hintAtOverview, svg } from "./ui.js";
 
 const BOX = { width: 128, height: 72 };
 const DISK_WIDTH = 19;
@@ -69,7 +69,10 @@ function drawPart(title, state, { kind, remedies }, ...shapes) {
   const onclick = () => dialog({
     title,
     cancel: "Close",
-    body: remedies.map(({ seen, advice }) => h("div", { class: `notice ${kind}` }, h("strong", {}, formatCommands(seen)), h("p", {}, formatCommands(advice)))),
+    body: [
+      remedies.map(({ seen, advice }) => h("div", { class: `notice ${kind}` }, h("strong", {}, formatCommands(seen)), h("p", {}, formatCommands(advice)))),
+      hintAtOverview(remedies.map(({ advice }) => advice)),
+    ],
   });
   const onkeydown = (event) => {
     if (!["Enter", " "].includes(event.key)) return;

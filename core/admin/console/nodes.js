@@ -50,9 +50,7 @@ function offerSteps(context, { id, name, isGone, mayBeSwitchedOff }) {
 
 async function load(options) {
   const { nodes, goneNodes, copies, wantedCopies, reachableCopies } = await get("GetClusterStatus", {}, options);
-  // A successor may have any name, so a gone node needs none once no copy is missing.
-  const hasNamesake = ({ hostname }) => hostname && nodes.some((node) => node.hostname === hostname);
-  const gone = goneNodes.filter((node) => wantedCopies > copies && !hasNamesake(node));
+  const gone = goneNodes.filter(({ vacant }) => vacant);
   const nameOf = nameNodes(nodes);
   const rows = nodes.map(({ id, role, refusal, isUp, recovering, mayBeSwitchedOff, isNeededAsRelay, ...rest }) =>
     ({ id, name: nameOf(id), role, refusal, isUp, recovering, mayBeSwitchedOff, isNeededAsRelay, diskTrouble: findDiskTrouble(rest) }));

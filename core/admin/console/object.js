@@ -1,14 +1,14 @@
 // One object: preview, properties, versions, and a link to share it.
 
 import { download, endpoints, getAll, keySession, permits, post, presignLink, readSetting, s3, text } from "./api.js";
-import { bucketName, isGranted } from "./buckets.js";
+import { bucketName, isGranted, loadBucket } from "./buckets.js";
 import { baseName, bytes, checkPath, localHint, number, time, timeWithSeconds } from "./format.js";
-import { copyObject, listVersions } from "./operations.js";
+import { CancelledError, copyObject, listVersions } from "./operations.js";
 import { buildPreview } from "./preview.js";
 import { protectionSettings } from "./protection.js";
 import { restoreEntries } from "./restore.js";
-import { badge, button, confirm, copyable, dialog, field, h, select, table, toast } from "./ui.js";
-import { announceDeletion, describeWayBack } from "./undo.js";
+import { badge, button, confirm, confirmWork, copyable, dialog, field, h, select, table, toast } from "./ui.js";
+import { describeWayBack, restoreEarlierContents, runDeletion } from "./undo.js";
 
 const VERSIONS_SHOWN = 200;
 
@@ -38,6 +38,11 @@ function versionTable(bucket, key, all, mayWrite, { changed, redraw }) {
   };
   const remove = (version) => {
     const submit = async () => {
+      // While versioning is suspended, each write gets this ID.
+      if (version.versionId === "null") {
+        const present = (await listVersions(bucket.id, { key })).find(({ versionId }) => versionId === "null");
+        if (present?.modified !== version.modified || present.etag !== version.etag) throw new Error("This version has been replaced since you opened the file. Open it again.");
+      }
       await s3("DELETE", bucket.id, { key, versionId: version.versionId });
       redraw();
     };
@@ -105,13 +110,45 @@ async function share(bucket, key) {
   if (created) await dialog({ title: "Link", cancel: "Done", body: [copyable(created.url), h("p", {}, `Valid until ${time(created.expiration)}.`)] });
 }
 
+/**
+ * Asks before a deletion. `deleteObjects` gets the progress, and returns the message of the notice.
+ * The other options are those of `runDeletion`. Resolves with true if the deletion has begun.
+ */
+export async function confirmDeletion(bucket, { title, warning = "", scopes, refresh }, deleteObjects) {
+  const describeOutcome = () => (bucket.versioning === "Enabled" ? "Old versions are kept. To restore them, turn on “Show deleted”." : describeWayBack(bucket.undoReach));
+  const outcome = h("span", {}, describeOutcome());
+  let hasBegun = false;
+  const work = async (progress) => {
+    const wasVersioned = bucket.versioning === "Enabled";
+    // The page may be outdated, and a deletion without versioning removes the current version.
+    Object.assign(bucket, await loadBucket(bucket.id));
+    outcome.textContent = describeOutcome();
+    if (wasVersioned && bucket.versioning !== "Enabled") {
+      throw new Error("Nothing was deleted, because versioning has been suspended since you loaded the page. The current versions may now be removed. To delete anyway, click “Delete” again.");
+    }
+    await runDeletion(bucket, { name: bucketName(bucket), scopes, refresh }, () => {
+      if (progress.signal.aborted) throw new CancelledError(0, "object", "deleted");
+      hasBegun = true;
+      return deleteObjects(progress);
+    });
+  };
+  await confirmWork({ title, text: [warning, outcome], action: "Delete", work });
+  return hasBegun;
+}
+
 /** S3 has no renaming: the object is copied, and then deleted. */
 async function rename(bucket, key, changed) {
-  const body = field("Name", h("input", { name: "name", value: key, autocomplete: "off" }), `The full path, such as photos/2026/lake.jpg. To move the file, enter a folder, such as photos/2026/.${bucket.versioning ? " Existing versions remain under the old name." : ""}`);
   const folder = key.slice(0, key.length - baseName(key).length);
+  const fileName = baseName(key).replace(/\/$/, "");
+  const input = (name, value) => h("input", { name, value, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const body = [
+    field("Name", input("name", fileName), bucket.versioning && "Existing versions remain at the old path."),
+    field("Folder", input("folder", folder), "Change it to move the file, as in photos/2026/. Leave empty for the top of the bucket."),
+  ];
   const submit = async (values) => {
-    const name = values.name.endsWith("/") ? values.name + baseName(key).replace(/\/$/, "") : values.name;
-    if (!name || name === key) throw new Error("Enter a different name.");
+    if (!values.name) throw new Error("Enter a name.");
+    const name = values.folder.replace(/[^/]$/, "$&/") + values.name + (values.name.endsWith("/") ? fileName : "");
+    if (name === key) throw new Error("Enter a different name or folder.");
     // Another client may have given the present folder an odd name.
     checkPath(name.startsWith(folder) ? name.slice(folder.length) : name);
     const etag = await copyObject(bucket.id, { key }, name, { "if-none-match": "*" }).catch((error) => {
@@ -121,8 +158,12 @@ async function rename(bucket, key, changed) {
     await s3("DELETE", bucket.id, { key }, { headers: { "if-match": etag } }).catch((error) => {
       throw new Error(`The object was copied to “${name}”, but “${key}” could not be deleted: ${error.message}`);
     });
+    return name;
   };
-  if (await dialog({ title: "Rename", action: "Rename", body, submit })) changed();
+  const target = await dialog({ title: "Rename", action: "Rename", body, submit });
+  if (!target) return;
+  toast(`The file is now ${bucketName(bucket)}/${target}.`);
+  changed();
 }
 
 const HEADERS = { "content-type": "Type", "cache-control": "Cache-Control", "content-encoding": "Encoding", etag: "ETag", "x-amz-server-side-encryption": "Encryption", "x-amz-storage-class": "Storage class" };
@@ -135,20 +176,17 @@ function properties(request, path) {
   return h("dl", { class: "properties" }, [...first, ...known, ...own].map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]));
 }
 
-/** The content of an object's dialog. `changed` closes it, and `redraw` shows it again. */
-async function describeObject(bucket, entry, { changed, redraw, refresh }) {
+/** The content of an object's dialog. `changed` closes it, `redraw` shows it again, and `markStale` only updates the list. */
+async function describeObject(bucket, entry, { changed, redraw, markStale, refresh }) {
   const { key, name } = entry;
   const mayWrite = isGranted(bucket, "write", key);
-  const remove = () => confirm({
-    title: `Delete “${name}”?`,
-    text: bucket.versioning === "Enabled" ? "The object will be kept as an old version. To restore it, turn on “Show deleted”." : describeWayBack(bucket.undoReach),
-    action: "Delete",
-    submit: () => s3("DELETE", bucket.id, { key }),
-  }).then((done) => {
-    if (!done) return;
-    announceDeletion("Deleted.", bucket, { name: bucketName(bucket), key, refresh });
-    changed();
-  });
+  const remove = async () => {
+    const deleteObject = () => s3("DELETE", bucket.id, { key }).then(() => "Deleted.");
+    if (await confirmDeletion(bucket, { title: `Delete “${name}”?`, scopes: [{ key }], refresh }, deleteObject)) changed();
+  };
+  const restoreEarlier = async (head) => {
+    if (await restoreEarlierContents(bucket.id, key, head.getResponseHeader("last-modified"))) changed();
+  };
   const restore = async () => {
     await restoreEntries(bucket.id, [entry]);
     changed();
@@ -163,13 +201,18 @@ async function describeObject(bucket, entry, { changed, redraw, refresh }) {
         button("Download", () => download(bucket.id, key), { class: "primary" }),
         permits("CreateShareLink") && button("Share", () => share(bucket, key)),
         mayWrite && button("Rename", () => rename(bucket, key, changed)),
+        // With versioning, the list of versions below has them.
+        bucket.versioning !== "Enabled" && bucket.undoReach && permits("UndoDeletions") && button("Earlier contents", () => restoreEarlier(head)),
         deleteButton),
       h("div", { class: "facts" }, properties(head, `${bucketName(bucket)}/${key}`), h("div", {}, settings)),
     ];
   };
   // A response to HEAD has no message. The status 400 is that of an object with SSE-C.
   const showRefusal = (error) => {
-    if (error.status === 404) return h("p", { class: "empty" }, "This file no longer exists.");
+    if (error.status === 404) {
+      markStale();
+      return h("p", { class: "empty" }, "This file no longer exists.");
+    }
     return [
       error.status === 400 ? h("p", { class: "empty" }, "This object can only be read by a client that has its encryption key.") : problem("Cannot be read")(error),
       h("p", { class: "row" }, deleteButton),
@@ -181,6 +224,7 @@ async function describeObject(bucket, entry, { changed, redraw, refresh }) {
     try {
       const versions = await listVersions(bucket.id, entry);
       isDeleted = versions[0]?.isDeleted;
+      if (isDeleted && !entry.isDeleted) markStale();
       versionList = versions.length > 0 && versionTable(bucket, key, versions, mayWrite, { changed, redraw });
     } catch (error) {
       if (error.isSignedOut) throw error;
@@ -193,23 +237,28 @@ async function describeObject(bucket, entry, { changed, redraw, refresh }) {
   return [current, versionList];
 }
 
-/** Opens an object, from which the buttons and the arrow keys lead to its neighbours in `files`. Resolves with true if one has changed. A later undo of its deletion calls `refresh`. */
+/** Opens an object, from which the buttons and the arrow keys lead to its neighbours in `files`. Calls `refresh` if the list is outdated afterwards. */
 export async function openObject(bucket, entry, files, refresh) {
-  let [at, hasChanged, draws] = [files.indexOf(entry), false, 0];
+  let [at, isStale, isClosed, draws] = [files.indexOf(entry), false, false, 0];
   const [title, position, content] = [h("span"), h("span", { class: "hint", role: "status" }), h("div", { class: "object" })];
+  const markStale = () => {
+    isStale = true;
+    // A slow change may end after the dialog has closed.
+    if (isClosed) refresh();
+  };
   const changed = () => {
-    hasChanged = true;
+    markStale();
     content.closest("dialog")?.close();
   };
   const redraw = () => {
-    hasChanged = true;
+    markStale();
     return draw();
   };
   const draw = async () => {
     const own = (draws += 1);
     // The buttons still belong to the object before.
     content.inert = true;
-    const parts = await describeObject(bucket, files[at], { changed, redraw, refresh });
+    const parts = await describeObject(bucket, files[at], { changed, redraw, markStale, refresh });
     if (own !== draws) return;
     title.textContent = files[at].name;
     position.textContent = `${number(at + 1)} of ${number(files.length)}`;
@@ -226,12 +275,13 @@ export async function openObject(bucket, entry, files, refresh) {
   const controls = h("span", { class: "row" }, arrows, control("✕", "Close", () => content.closest("dialog").close()));
   await draw();
   // The session may have ended meanwhile.
-  if (document.querySelector(".login")) return false;
+  if (document.querySelector(".login")) return;
   const closed = dialog({ title: [title, controls], cancel: null, isWide: true, body: content });
   content.closest("dialog").addEventListener("keydown", ({ key, target }) => {
     const step = { ArrowLeft: -1, ArrowRight: 1 }[key];
     if (step && arrows && !target.matches("video, audio")) move(step);
   });
   await closed;
-  return hasChanged;
+  isClosed = true;
+  if (isStale) refresh();
 }

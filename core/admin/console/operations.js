@@ -18,6 +18,7 @@ function parseEntry(element) {
     isDeleted: element.tagName === "DeleteMarker",
     isLatest: text(element, "IsLatest") !== "false",
     versionId: text(element, "VersionId"),
+    etag: text(element, "ETag"),
     size: Number(text(element, "Size") ?? 0),
     modified: text(element, "LastModified"),
   };
@@ -57,13 +58,16 @@ async function* expandFolders(bucket, entries, signal) {
   }
 }
 
-/** Deletes objects, or versions if they have a `versionId`. Returns the keys of those that stay, with the reasons. */
-async function deleteObjects(bucket, objects, signal) {
+/**
+ * Deletes objects, or versions if they have a `versionId`. Returns the keys of those that stay, with the reasons.
+ * It cannot be cancelled, because the node would finish an aborted request, and nobody would know its result.
+ */
+async function deleteObjects(bucket, objects) {
   // XML cannot represent all control characters.
   const isPlain = ({ key }) => [...key].every((each) => each >= " " && each !== "\ufffe" && each !== "\uffff");
   const problems = [];
   for (const { key, versionId } of objects.filter((object) => !isPlain(object))) {
-    await s3("DELETE", bucket, { key, versionId }, { signal }).catch((error) => {
+    await s3("DELETE", bucket, { key, versionId }).catch((error) => {
       if (error.status !== 403) throw error;
       problems.push({ key, reason: error.message });
     });
@@ -72,24 +76,40 @@ async function deleteObjects(bucket, objects, signal) {
   const toElement = ({ key, versionId }) => xml("Object", [xml("Key", key), ...(versionId ? [xml("VersionId", versionId)] : [])]);
   for (let at = 0; at < plain.length; at += DELETE_MAX) {
     const request = xml("Delete", [...plain.slice(at, at + DELETE_MAX).map(toElement), xml("Quiet", "true")]);
-    const { responseXML } = await sendXml("POST", bucket, { delete: "" }, request, { signal });
+    const { responseXML } = await sendXml("POST", bucket, { delete: "" }, request);
     problems.push(...elements(responseXML, "Error").map((error) => ({ key: text(error, "Key"), reason: text(error, "Message") })));
   }
   return problems;
+}
+
+/** Work that the user has stopped. Its message says how far it got. */
+export class CancelledError extends Error {
+  constructor(done, noun, verb) {
+    super(`Cancelled. ${count(done, `${noun} was`, `${noun}s were`)} already ${verb}.`);
+    this.done = done;
+  }
 }
 
 /** Deletes pages of objects, and returns their number. Goes on after a refusal, and fails at the end. A key with a refused version keeps its current one. */
 async function deletePages(bucket, pages, noun, { signal, report }) {
   let [deleted, refused, first] = [0, 0, null];
   const refusedKeys = new Set();
-  for await (const listed of pages) {
+  const deleteBatch = async (listed) => {
+    signal?.throwIfAborted();
     const objects = listed.filter(({ key, isLatest }) => !isLatest || !refusedKeys.has(key));
-    const problems = await deleteObjects(bucket, objects, signal);
+    const problems = await deleteObjects(bucket, objects);
     for (const { key } of problems) refusedKeys.add(key);
     deleted += objects.length - problems.length;
     refused += listed.length - objects.length + problems.length;
     first ??= problems[0];
     report(`${count(deleted, noun)} deleted`);
+  };
+  try {
+    for await (const listed of pages) {
+      for (let at = 0; at < listed.length; at += DELETE_MAX) await deleteBatch(listed.slice(at, at + DELETE_MAX));
+    }
+  } catch (error) {
+    throw error.name === "AbortError" ? new CancelledError(deleted, noun, "deleted") : error;
   }
   if (refused > 0) throw new Error(`${count(refused, noun)} could not be deleted. ${first.key}: ${first.reason}`);
   return deleted;
@@ -118,6 +138,17 @@ export function deleteAllVersions(bucket, progress) {
   return deletePages(bucket, listInOrder(), "version", progress);
 }
 
+/** Whether any key begins with this prefix. False for an access key that may not list it. */
+export async function hasKeysBelow(bucket, prefix) {
+  try {
+    const { value } = await listPages(bucket, { prefix, delimiter: "/" }).next();
+    return value.entries.length > 0;
+  } catch (error) {
+    if (error.status !== 403 || error.isSignedOut) throw error;
+    return false;
+  }
+}
+
 /** Resolves with false if the folder exists. Its key may hold data, which must not be replaced. */
 export async function createFolder(bucket, key) {
   // Browsers add a Cache-Control to a conditional request that has none, and S3 would store it.
@@ -143,9 +174,10 @@ export async function listRestorable(bucket, entries, signal) {
 /** Removes the delete markers of objects from `listRestorable`, and copies nothing. */
 export async function restoreObjects(bucket, objects, { signal, report }) {
   for (let at = 0; at < objects.length; at += DELETE_MAX) {
+    if (signal?.aborted) throw new CancelledError(at, "object", "restored");
     report(`${number(at)} of ${count(objects.length, "object")} restored`);
     const markers = objects.slice(at, at + DELETE_MAX).flatMap(({ markers }) => markers);
-    const [problem] = await deleteObjects(bucket, markers, signal);
+    const [problem] = await deleteObjects(bucket, markers);
     if (problem) throw new Error(`${problem.key}: ${problem.reason}`);
   }
 }

@@ -13,8 +13,10 @@ const RETRIES_MAX = 30;
 
 async function fetchPage(request, signal) {
   for (let retries = 0; ; retries += 1) {
+    signal.throwIfAborted();
     try {
-      return await post("UndoDeletions", request, {}, { signal });
+      // The node would finish an aborted page of the work, and nobody would know its result.
+      return await post("UndoDeletions", request, {}, { signal: request.dryRun ? signal : undefined });
     } catch (error) {
       if (error.status !== 503 || retries === RETRIES_MAX) throw error;
       await new Promise((resolve) => setTimeout(resolve, 1000));
@@ -22,24 +24,52 @@ async function fetchPage(request, signal) {
   }
 }
 
-/**
- * Requests all pages, and passes each to `visit`. Resolves with the last summary, and with the
- * first objects of each list.
- */
-export async function readPages(request, signal, visit) {
-  const lists = { returning: [], omitted: [], undated: [] };
-  let [page, formerBucket] = [null, null];
-  do {
-    page = await fetchPage({ ...request, summarize: true, cursor: page?.next }, signal);
-    const undated = page.undated.concat(page.returning.filter((object) => object.mayBeDeletedLater).map(({ key }) => key));
-    for (const [name, items] of Object.entries({ returning: page.returning, omitted: page.omitted, undated })) {
-      lists[name].push(...items.slice(0, LISTED_MAX - lists[name].length));
-    }
-    formerBucket ??= page.formerBucket;
-    visit(page);
-  } while (page.next);
-  return { ...page.summary, lists, formerBucket, target: page.target, now: Date.parse(page.time) };
+/** The facts that are of no interest for each of many selected entries. */
+const FACTS_OF_ONE_SCOPE = ["deleted", "deletedEarlier", "afterPeriod", "unmatchedPrefix"];
+
+const SUMMED_FIELDS = ["planned", "overwritten", "restored", "publicAcls", "exposed", "changed", "omitted", "undated"];
+
+/** Adds up the summaries of several scopes. It offers no other times, which would apply to all of them. */
+function addSummaries(total, summary) {
+  const facts = new Map(total?.facts.map((fact) => [fact.id, fact]));
+  for (const fact of summary.facts.filter(({ kind }) => !FACTS_OF_ONE_SCOPE.includes(kind))) {
+    const id = JSON.stringify(fact);
+    if (facts.has(id) || facts.size < LISTED_MAX) facts.set(id, { ...fact, id, scopes: (facts.get(id)?.scopes ?? 0) + 1 });
+  }
+  return {
+    ...Object.fromEntries(SUMMED_FIELDS.map((name) => [name, (total?.[name] ?? 0) + summary[name]])),
+    facts: [...facts.values()],
+    needsChoiceOfContents: Boolean(total?.needsChoiceOfContents) || summary.needsChoiceOfContents,
+    overwrites: [],
+  };
 }
+
+/**
+ * Requests all pages, and passes each to `visit`, with the summary so far. Resolves with the last
+ * summary, and with the first objects of each list. Each of the `scopes`, a `key` or a `prefix`, is
+ * an undo of its own.
+ */
+export async function readPages({ scopes = [{}], ...request }, signal, visit) {
+  const lists = { returning: [], omitted: [], undated: [] };
+  let [page, formerBucket, summary] = [null, null, null];
+  for (const scope of scopes) {
+    const earlier = summary;
+    do {
+      page = await fetchPage({ ...request, ...scope, summarize: true, cursor: page?.next }, signal);
+      const undated = page.undated.concat(page.returning.filter((object) => object.mayBeDeletedLater).map(({ key }) => key));
+      for (const [name, items] of Object.entries({ returning: page.returning, omitted: page.omitted, undated })) {
+        lists[name].push(...items.slice(0, LISTED_MAX - lists[name].length));
+      }
+      formerBucket ??= page.formerBucket;
+      summary = scopes.length > 1 ? addSummaries(earlier, page.summary) : page.summary;
+      visit({ ...page, summary });
+    } while (page.next);
+  }
+  return { ...summary, lists, formerBucket, target: page.target, now: Date.parse(page.time) };
+}
+
+/** The node writes its counts without separators, unlike the console. */
+export const groupDigits = (text) => text.replaceAll(/\b\d{4,}(?= objects\b)/g, (digits) => number(Number(digits)));
 
 export const formatKey = (key) => h("code", {}, h("bdi", {}, key));
 
@@ -49,6 +79,7 @@ const QUOTA_ADVICE = "Raise the quota of the bucket or of its owner's key";
 const ADVICE = {
   overwrittenKept: "To restore the earlier contents, see the times below.",
   changedNewest: "If they were written by ransomware, use the earlier contents instead.",
+  alreadyRestored: "If no undo has done that, open such a file and click “Earlier contents”.",
   publicAcls: "To keep it, allow access below.",
   exposed: "Such objects will be restored only if you allow access below.",
   skipped: `${QUOTA_ADVICE}, then repeat the undo.`,
@@ -62,11 +93,14 @@ export async function showFacts({ facts, target, now }, { prefix }, isWanted = (
   const hasNodes = facts.some(({ parts }) => parts.some(({ kind }) => kind === "node"));
   // Without the status, the IDs identify the nodes as well.
   const nameOf = nameNodes(hasNodes ? await get("GetClusterStatus").then(({ nodes }) => nodes, () => []) : []);
-  const formats = { text: String, key: formatKey, node: nameOf, time: (time) => timeWithAge(time, now), exactTime };
+  // The end of a period has a margin for the clocks of other nodes, so it may lie ahead.
+  const formatTime = (time) => (Date.parse(time) > now ? "now" : timeWithAge(time, now));
+  const formats = { text: groupDigits, key: formatKey, node: nameOf, time: formatTime, exactTime };
   const formatParts = (parts) => parts.map(({ kind, value }) => formats[kind](value));
   const advise = (kind) => (kind === "unmatchedPrefix" ? describeOddPrefix(target.name, prefix) : ADVICE[kind]);
-  return facts.filter(({ kind }) => isWanted(kind)).map(({ kind, parts, items, unlisted }) => h("div", {},
-    h("p", { class: WARNING_KINDS.includes(kind) && "warning" }, formatParts(parts), " ", advise(kind)),
+  const countScopes = (kind, scopes) => scopes > 1 && kind !== "bucket" && `This applies to each of ${number(scopes)} entries. `;
+  return facts.filter(({ kind }) => isWanted(kind)).map(({ kind, parts, items, unlisted, scopes }) => h("div", {},
+    h("p", { class: WARNING_KINDS.includes(kind) && "warning" }, formatParts(parts), " ", countScopes(kind, scopes), advise(kind)),
     items.length > 0 && h("ul", {},
       items.map((item) => h("li", {}, formatParts(item))),
       unlisted > 0 && h("li", {}, `and ${number(unlisted)} more`))));

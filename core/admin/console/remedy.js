@@ -2,9 +2,9 @@
 
 import { permits, post } from "./api.js";
 import { runStep, showMessage } from "./step.js";
-import { badge, button, dialog, field, formatCommands, h } from "./ui.js";
+import { badge, button, dialog, field, formatCommands, h, toast } from "./ui.js";
 
-async function askForNewAddress(context, title) {
+async function askForNewAddress(context, title, wanted) {
   const input = h("input", { name: "address", required: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const isConnected = await dialog({
     title, action: "Connect",
@@ -12,19 +12,22 @@ async function askForNewAddress(context, title) {
     submit: async ({ address }) => {
       const text = address.trim();
       if (!text) throw new Error("Enter an address.");
-      const [{ error }] = await post("ConnectClusterNodes", [/:\d+$/.test(text) ? text : `${text}:3901`]);
+      const [{ error, node }] = await post("ConnectClusterNodes", [/:\d+$/.test(text) ? text : `${text}:3901`]);
       if (error) throw new Error(error);
+      if (wanted && node !== wanted) throw new Error("Another node of the cluster answers at this address. Enter the address of the missing one.");
     },
   });
-  if (isConnected) await context.refresh();
+  if (!isConnected) return;
+  toast("Connected.");
+  await context.refresh();
 }
 
-function offerChoice({ remedy, seen, advice }, { id, kind, label, calls, command }, context) {
+function offerChoice({ remedy, seen, advice }, { id, kind, label, calls, command, nodes }, context) {
   const properties = { "data-kind": kind };
   // The operator acts instead of Mews.
   const place = kind === "restoreBackup" && "Run this command on the machine that has the backup's folder:";
   if (kind === "leave" || kind === "restoreBackup" || kind === "export") return button(label, () => showMessage(label, [seen, advice, place, command && `\`${command}\``].filter(Boolean)), properties);
-  if (kind === "newAddress") return permits("ConnectClusterNodes") && button(label, () => askForNewAddress(context, label), properties);
+  if (kind === "newAddress") return permits("ConnectClusterNodes") && button(label, () => askForNewAddress(context, label, nodes[0]), properties);
   const request = { problem: remedy.problem, choice: id };
   return permits("ApplyRemedy", ...calls) && button(label, () => runStep(context, label, "ApplyRemedy", request), properties);
 }

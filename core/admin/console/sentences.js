@@ -1,9 +1,9 @@
 // The entries of the history as sentences. These functions need no browser.
 
-import { count, givenBytes, time } from "./format.js";
+import { count, formatPrefix, givenBytes, introducePrefix, time } from "./format.js";
 
 const DESTROYED = "declared {nodeName} destroyed";
-const DESTROYED_AND_REPLACED = `${DESTROYED}, and invited a replacement`;
+const DESTROYED_AND_REPLACED = `${DESTROYED}, and asked for its replacement`;
 
 /** The answers that state a fact about a machine, by the kind of the choice. */
 const FACTS = {
@@ -54,13 +54,23 @@ function describeBucketUpdate(fields) {
   const changes = [
     describePublicRead(fields, target),
     fields.closePublicAccess === "true" && `closed all public access to ${target}`,
-    website && `turned ${website === "true" ? "on" : "off"} the website of ${target}`,
+    // The entry has only the new state, which may also be the old one.
+    website && (website === "true" ? `configured the website of ${target}` : `set the website of ${target} to off`),
     describeQuota(fields, target),
     hasSetting(fields, "corsRules") && `${fields.corsRules === EMPTY ? "removed" : "set"} the CORS rules of ${target}`,
     fields.versioning && `${fields.versioning === "Enabled" ? "enabled" : "suspended"} versioning for ${target}`,
     fields.lifecycleRules && `removed the lifecycle rules of ${target}`,
   ];
   return changes.filter(Boolean).join(", and ") || `changed the settings of ${target}`;
+}
+
+const PERMISSION_NAMES = { read: "read", write: "write", owner: "settings" };
+
+/** Such as "read and write permission for the bucket {bucket} below {prefix}". */
+function describePermissions(fields) {
+  const names = Object.entries(PERMISSION_NAMES).filter(([name]) => fields[`permissions.${name}`] === "true").map(([, text]) => text);
+  const scope = fields.prefix ? `the objects ${introducePrefix(fields.prefix)} {prefix} in the bucket` : "the whole bucket";
+  return `${new Intl.ListFormat("en-GB").format(names) || "no"} permission for ${scope} {bucket}`;
 }
 
 function describeKeyUpdate(fields) {
@@ -81,7 +91,7 @@ function describeKeyUpdate(fields) {
  * these fields that is set. A test in `console.rs` demands a line for each call that changes something.
  */
 const PREDICATES = {
-  ConnectClusterNodes: "connected nodes",
+  ConnectClusterNodes: "tried to connect nodes",
   UpdateClusterLayout: "planned changes to nodes or copies",
   ApplyClusterLayout: "applied the planned changes of nodes",
   RevertClusterLayout: "discarded the planned changes of nodes",
@@ -126,8 +136,8 @@ const PREDICATES = {
   CreateBucket: "created the bucket {bucket}",
   UpdateBucket: describeBucketUpdate,
   DeleteBucket: "deleted the bucket {bucket}",
-  AllowBucketKey: "granted the key {keyName|accessKeyId} access to the bucket {bucket}",
-  DenyBucketKey: "revoked access to the bucket {bucket} from the key {keyName|accessKeyId}",
+  AllowBucketKey: (fields) => `granted ${describePermissions(fields)} to the key {keyName|accessKeyId}`,
+  DenyBucketKey: (fields) => `revoked ${describePermissions(fields)} from the key {keyName|accessKeyId}`,
   AddBucketAlias: "added the alias {globalAlias|localAlias} to the bucket {bucket}",
   RemoveBucketAlias: "removed the alias {globalAlias|localAlias} from the bucket {bucket}",
   CleanupIncompleteUploads: "aborted incomplete uploads in the bucket {bucket}",
@@ -200,7 +210,8 @@ function parseDetail(detail) {
   const values = Object.create(null);
   for (const [, name, text, word] of (detail ?? "").matchAll(/(?:([\w.?]+)=)?(?:("(?:[^"\\]|\\.)*"?)|(\S+))/g)) {
     if (!name) continue;
-    const value = text ? unquote(text) : word;
+    const given = text ? unquote(text) : word;
+    const value = name.endsWith(".prefixes") ? formatPrefix(given) : given;
     values[name] = name in values ? `${values[name]}, ${value}` : value;
   }
   return values;
@@ -233,12 +244,12 @@ function findSessionPredicate({ operation, actorId, actorName, detail }) {
 
 export const isSignIn = (entry) => Boolean(findSessionPredicate(entry));
 
-function chooseSubject({ actorKind, actorId, actorName }) {
+function chooseSubject({ actorKind, actorId }) {
   if (actorKind === "lifecycle") return "A lifecycle rule";
   if (!actorId) return actorKind === "client" ? "An anonymous client" : "A {actor}";
   if (actorKind === "client") return "The key {actor}";
   if (actorId === "config") return "admin";
-  return SESSIONS.has(actorName) ? "A console session" : "The token {actor}";
+  return "The token {actor}";
 }
 
 function choosePredicate(entry, fields) {

@@ -2,9 +2,9 @@
 
 import { get, only, post } from "./api.js";
 import { count, localHint, time } from "./format.js";
-import { checkbox, copyable, dialog, field, formatCommands, h, tabs } from "./ui.js";
+import { checkbox, copyable, dialog, field, formatCommands, h, hintAtOverview, tabs } from "./ui.js";
 
-const paragraphs = (lines) => lines.map((line) => h("p", {}, formatCommands(line)));
+const paragraphs = (lines) => [...lines.map((line) => h("p", {}, formatCommands(line))), hintAtOverview(lines)];
 
 export const showMessage = (title, lines) => dialog({ title, body: paragraphs(lines), cancel: "Close" });
 

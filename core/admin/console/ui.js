@@ -111,32 +111,46 @@ export const failed = (error) => error.name === "AbortError" || error.isSignedOu
 /**
  * Opens a dialog with a form. `submit` gets its values, and may fail: then the dialog stays open and shows the error.
  * Resolves with the result of `submit`, or with undefined if the dialog was cancelled.
+ *
+ * A request cannot be taken back, so a dialog that closes during `submit` still waits for its result. `stop` then asks
+ * work with several requests to end.
  */
-export function dialog({ title, body, action, cancel = "Cancel", isDangerous, submit, isWide }) {
+export function dialog({ title, body, action, cancel = "Cancel", isDangerous, submit, stop, isWide }) {
   return new Promise((resolve) => {
     const error = h("p", { class: "error", role: "alert", hidden: true });
+    const working = h("span", { class: "hint", hidden: true }, "Working…");
     const confirm = action && h("button", { type: "submit", class: isDangerous ? "danger" : "primary" }, action);
     const form = h("form", { novalidate: true }, h("h2", {}, title), body, error,
-      h("div", { class: "buttons" }, cancel && button(cancel, () => element.close()), confirm));
+      h("div", { class: "buttons" }, working, cancel && button(cancel, () => element.close()), confirm));
     const element = h("dialog", { class: isWide && "wide" }, form);
     let result;
-    form.addEventListener("submit", async (event) => {
-      event.preventDefault();
-      if (!confirm || confirm.disabled) return;
-      confirm.disabled = true;
-      error.hidden = true;
+    let submission = null;
+    const runSubmit = async () => {
+      [confirm.disabled, working.hidden, error.hidden] = [true, false, true];
       try {
         result = (await submit?.(Object.fromEntries(new FormData(form)), form)) ?? true;
         element.close();
       } catch (reason) {
         error.textContent = reason.message;
         error.hidden = false;
+        if (!element.open) failed(reason);
       }
-      confirm.disabled = false;
+      [confirm.disabled, working.hidden] = [false, true];
+      // A disabled button has lost the focus.
+      if (element.open && !element.contains(document.activeElement)) confirm.focus();
+    };
+    form.addEventListener("submit", (event) => {
+      event.preventDefault();
+      if (confirm && !confirm.disabled) submission = runSubmit();
     });
-    element.addEventListener("close", () => {
+    element.addEventListener("close", async () => {
       document.body.append(...element.querySelectorAll(".toasts"));
       element.remove();
+      if (confirm?.disabled) {
+        stop?.();
+        toast(stop ? "Stopping after the request that is under way." : "The request was already sent. The page will show its result.", "warning");
+      }
+      await submission;
       resolve(result);
     });
     document.body.append(element);
@@ -144,36 +158,49 @@ export function dialog({ title, body, action, cancel = "Cancel", isDangerous, su
     // Enter must not delete anything by itself.
     const first = isDangerous ? form.querySelector(".buttons button") : confirm;
     (form.querySelector("input, select, textarea") ?? first)?.focus();
+    // The buttons of a long dialog are at its end, and it is read from its title on.
+    element.scrollTop = 0;
   });
 }
 
 /** Asks before something is lost. With `name`, the operator must type it. `details` are elements above the text. */
-export function confirm({ title, details, text, action, name, submit }) {
+export function confirm({ title, details, text, action, name, submit, stop }) {
   const typed = name && h("input", { name: "typed", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const check = ({ typed }) => {
     if (name && typed !== name) throw new Error(`Type “${name}” to confirm.`);
     return submit?.();
   };
   const body = [details, h("p", {}, text), name && field(`Type “${name}” to confirm`, typed)];
-  return dialog({ title, body, action, isDangerous: true, submit: check });
+  return dialog({ title, body, action, isDangerous: true, submit: check, stop });
 }
 
-/** The `progress` of long work: it can `report` a text, and its `signal` ends it when the dialog closes. */
-async function withProgress(openDialog) {
+/** The `progress` of long work, which can `report` a text in `status`. `stop` aborts its `signal`. */
+function createProgress() {
   const [status, controller] = [h("span", { role: "status", class: "block" }), new AbortController()];
   const report = (text) => (status.textContent = text);
-  return openDialog(status, { signal: controller.signal, report }).finally(() => controller.abort());
+  return { status, stop: () => controller.abort(), progress: { signal: controller.signal, report } };
 }
 
 /** Like `confirm`, for work that reports its progress and can be cancelled. */
-export const confirmWork = ({ text, work, ...options }) =>
-  withProgress((status, progress) => confirm({ ...options, text: [text, status], submit: () => work(progress) }));
+export function confirmWork({ text, work, ...options }) {
+  const { status, stop, progress } = createProgress();
+  return confirm({ ...options, text: [text, status], submit: () => work(progress), stop });
+}
 
 /** Runs work at once, with a dialog that shows its progress and can cancel it. */
-export const showWork = (title, work) => withProgress((status, progress) => {
-  const cancelled = dialog({ title, body: status }).then(() => Promise.reject(new DOMException("cancelled", "AbortError")));
-  return Promise.race([work(progress), cancelled]).finally(() => status.closest("dialog").close());
-});
+export function showWork(title, work) {
+  const { status, stop, progress } = createProgress();
+  dialog({ title, body: status }).then(stop);
+  return work(progress).finally(() => status.closest("dialog").close());
+}
+
+/** A button that only the keyboard reaches. It saves the way through a long list to the first control of `findTarget()`. */
+export const jumpButton = (label, findTarget, className = "") =>
+  button(label, () => findTarget().querySelector("button:not([hidden])").focus(), { class: `small jump ${className}` });
+
+/** The node's texts name `mews fix`, which is not needed in a browser. */
+export const hintAtOverview = (texts) => texts.some((text) => text.includes("`mews fix`")) &&
+  h("p", { class: "hint" }, "Instead of ", h("code", {}, "mews fix"), ", you can use the buttons at the top of the Overview.");
 
 /** A setting: its state in words, and a button that opens a dialog. */
 export function setting(title, state, label, change) {

@@ -1,7 +1,7 @@
 // Uploads: a few requests at a time, large files in parts. An upload can be paused, and resumed after a reload.
 
 import { ApiError, elements, s3, text, xml } from "./api.js";
-import { bytes, count, crc32, duration, partSize, SINGLE_MAX } from "./format.js";
+import { bytes, count, crc32, duration, number, partSize, SINGLE_MAX } from "./format.js";
 import { listPages } from "./operations.js";
 import { button, h, toast } from "./ui.js";
 
@@ -12,6 +12,9 @@ const ATTEMPTS = 6;
 
 /** Rows in the panel. Finished files make room for those that need attention. */
 const SHOWN = 50;
+
+/** The files that are added before the page can paint and take a click again. */
+const ADDED_AT_ONCE = 200;
 
 /** The IDs of unfinished uploads, so that the same file continues where it was. */
 const memory = {
@@ -189,26 +192,26 @@ class Attempt {
     if (!replaces) await this.checkAbsence();
     const { uploadId, parts } = (await this.resume()) ?? (await this.begin());
     const size = partSize(file.size);
-    const part = async (number) => {
+    const part = async (partNumber) => {
       // The browser sends a slice from the disk. If it got a buffer instead, it would block the page while it copies that.
-      const body = file.slice((number - 1) * size, number * size);
+      const body = file.slice((partNumber - 1) * size, partNumber * size);
       const checksum = crc32(new Uint8Array(await body.arrayBuffer()));
       // The upload may have been paused meanwhile.
       this.signal.throwIfAborted();
       this.upload.state = "running";
-      if (parts.get(number)?.checksum === checksum) {
+      if (parts.get(partNumber)?.checksum === checksum) {
         // It is this part of this file, and not of another one of the same name.
         this.stored += body.size;
         return;
       }
-      const response = await this.send({ uploadId, partNumber: number }, body, { "x-amz-checksum-crc32": checksum });
-      parts.set(number, { etag: response.getResponseHeader("etag"), checksum });
+      const response = await this.send({ uploadId, partNumber }, body, { "x-amz-checksum-crc32": checksum });
+      parts.set(partNumber, { etag: response.getResponseHeader("etag"), checksum });
     };
     const numbers = Array.from({ length: Math.ceil(file.size / size) }, (_, at) => at + 1);
-    await Promise.all(numbers.map((number) => limit(this.signal, () => part(number))));
-    const list = numbers.map((number) => {
-      const { etag, checksum } = parts.get(number);
-      return xml("Part", [xml("PartNumber", number), xml("ETag", etag), xml("ChecksumCRC32", checksum)]);
+    await Promise.all(numbers.map((partNumber) => limit(this.signal, () => part(partNumber))));
+    const list = numbers.map((partNumber) => {
+      const { etag, checksum } = parts.get(partNumber);
+      return xml("Part", [xml("PartNumber", partNumber), xml("ETag", etag), xml("ChecksumCRC32", checksum)]);
     });
     const body = new XMLSerializer().serializeToString(xml("CompleteMultipartUpload", list));
     await this.request("POST", { uploadId }, { body, headers: this.condition });
@@ -225,16 +228,61 @@ const STATES = {
   done: { text: () => "done" },
 };
 
+/**
+ * The uploads of the panel. A folder may have a hundred thousand files, so each change of a state
+ * updates these sets and sums, and nothing that happens for each file reads all uploads.
+ */
+const uploads = {
+  unfinished: new Set(),
+  done: new Set(),
+  /** Those that wait or run. */
+  open: new Set(),
+  /** Those that wait for their attempt, in order. */
+  queue: new Set(),
+  conflicts: new Set(),
+  /** The conflicts among the files that were added last. */
+  latestConflicts: new Set(),
+  /** The results since the last announcement, by state. */
+  ended: { done: new Set(), exists: new Set(), failed: new Set() },
+  openBytes: 0,
+  doneBytes: 0,
+};
+
+/** The attempts that have not ended yet. */
+const attempts = new Set();
+
+function setMember(set, item, isMember) {
+  if (isMember) set.add(item);
+  else set.delete(item);
+}
+
 class Upload {
-  constructor(bucket, key, file) {
-    Object.assign(this, { bucket: bucket.id, key, file, state: "waiting", replaces: false, error: null, attempt: null });
+  #state = "paused";
+
+  /** `batch` is the same for all files that were added together. */
+  constructor(bucket, key, file, batch) {
+    Object.assign(this, { bucket: bucket.id, key, file, batch, replaces: false, error: null, attempt: null });
     // The panel outlasts the folder, and may have uploads to several buckets.
     this.path = `${bucket.name}/${key}`;
-    this.bar = h("progress", { max: Math.max(1, file.size), "aria-label": this.path });
-    this.status = h("small");
-    this.button = button("", () => this.act(), { class: "small" });
-    this.cancelButton = button("", () => this.cancel(), { class: "small" });
-    this.row = h("li", {}, h("bdi", { class: "name" }, this.path), this.bar, this.status, h("span", { class: "row" }, this.button, this.cancelButton));
+  }
+
+  get state() {
+    return this.#state;
+  }
+
+  /** The state `removed` takes it out of the panel. */
+  set state(state) {
+    if (this.isOpen) uploads.openBytes -= this.file.size;
+    this.#state = state;
+    if (this.isOpen) uploads.openBytes += this.file.size;
+    if (state === "done") uploads.doneBytes += this.file.size;
+    setMember(uploads.unfinished, this, state !== "done" && state !== "removed");
+    setMember(uploads.done, this, state === "done");
+    setMember(uploads.open, this, this.isOpen);
+    setMember(uploads.conflicts, this, state === "exists");
+    setMember(uploads.latestConflicts, this, state === "exists" && this.batch === latestBatch);
+    for (const [name, set] of Object.entries(uploads.ended)) setMember(set, this, name === state);
+    if (!this.isOpen) uploads.queue.delete(this);
   }
 
   get isOpen() {
@@ -246,21 +294,20 @@ class Upload {
   }
 
   act() {
-    if (this.isOpen) return this.pause();
+    if (this.isOpen) return this.stop("paused");
     this.replaces ||= this.state === "exists";
-    this.start();
+    this.enqueue();
   }
 
-  pause() {
-    this.state = "paused";
-    this.attempt.controller.abort();
-    draw();
+  stop(state) {
+    this.state = state;
+    this.attempt?.controller.abort();
   }
 
   /** Removes the upload from the panel, and its parts from the bucket. */
   async cancel() {
-    uploads = uploads.filter((each) => each !== this);
-    this.pause();
+    this.stop("removed");
+    if (this.file.size <= SINGLE_MAX) return;
     await this.running;
     const uploadId = memory.get(this);
     if (!uploadId) return;
@@ -270,33 +317,46 @@ class Upload {
     memory.clear(this);
   }
 
-  start() {
-    this.running = this.runAttempt();
+  enqueue() {
+    this.state = "waiting";
+    uploads.queue.add(this);
+    startAttempts();
   }
 
   async runAttempt() {
-    unreported.add(this);
     const attempt = new Attempt(this);
     this.attempt = attempt;
-    this.state = "waiting";
-    draw();
+    attempts.add(attempt);
     try {
       await attempt.run();
-      this.state = "done";
+      if (this.state !== "removed") this.state = "done";
       dispatchEvent(new CustomEvent("stored", { detail: { bucket: this.bucket, key: this.key } }));
     } catch (error) {
-      // The other parts stop, too. A paused attempt has nothing more to say: another one may run.
+      // A paused attempt has nothing more to say: another one may run.
+      if (!attempt.signal.aborted) {
+        this.error = error.message;
+        this.state = error.status === 412 ? "exists" : "failed";
+      }
+      // The other parts stop, too.
       attempt.controller.abort();
-      if (this.attempt !== attempt || this.state === "paused") return;
-      this.state = error.status === 412 ? "exists" : "failed";
-      this.error = error.message;
     }
-    draw();
+    attempts.delete(attempt);
+    startAttempts();
+    if (uploads.open.size === 0 && timer) draw();
+  }
+
+  #createRow() {
+    this.bar = h("progress", { max: Math.max(1, this.file.size), "aria-label": this.path });
+    this.status = h("small");
+    this.button = panelButton("", () => this.act());
+    this.cancelButton = panelButton("", () => this.cancel());
+    return h("li", {}, h("bdi", { class: "name" }, this.path), this.bar, this.status, h("span", { class: "row" }, this.button, this.cancelButton));
   }
 
   /** Changes the row in place, so that a click never misses its button. */
   draw() {
     const { text, action } = STATES[this.state];
+    this.row ??= this.#createRow();
     this.row.className = this.state;
     this.bar.value = this.sent;
     this.status.textContent = text(this);
@@ -309,56 +369,95 @@ class Upload {
   }
 }
 
-let uploads = [];
-/** The files that were added last, and those that have started since the last announcement. */
-let latest = new Set();
-const unreported = new Set();
+function startAttempts() {
+  for (const upload of uploads.queue) {
+    if (attempts.size >= PARALLEL) return;
+    uploads.queue.delete(upload);
+    upload.running = upload.runAttempt();
+  }
+}
+
+/** The calls of `upload` that are still adding their files. */
+const growingBatches = new Set();
+let latestBatch = null;
 let began = { at: 0, sent: 0 };
 let timer = null;
 let closing = null;
 
+/** The panel shows the effect at once, also of an action that waits for the node. */
+const panelButton = (label, action) => button(label, () => {
+  const result = action();
+  draw();
+  return result;
+}, { class: "small" });
+
 const title = h("strong");
-const listConflicts = () => uploads.filter(({ state }) => state === "exists");
-const listLatestConflicts = () => listConflicts().filter((each) => latest.has(each));
-const replaceAll = button("", () => listLatestConflicts().forEach((each) => each.act()), { class: "small" });
-const closeButton = button("Close", () => dismiss(), { class: "small" });
+const replaceAll = panelButton("", () => [...uploads.latestConflicts].forEach((each) => each.act()));
+const cancelAllButton = panelButton("Cancel all", cancelAll);
+const closeButton = button("Close", dismiss, { class: "small" });
 const rows = h("ul");
 const more = h("small");
-const panel = h("aside", { class: "uploads", "aria-label": "Uploads" }, h("div", { class: "heading" }, title, h("span", { class: "row" }, replaceAll, closeButton)), rows, more);
+export const uploadPanel = h("aside", { class: "uploads", "aria-label": "Uploads", tabindex: -1 },
+  h("div", { class: "heading" }, title, h("span", { class: "row" }, replaceAll, cancelAllButton, closeButton)), rows, more);
 
-const total = (field) => uploads.reduce((sum, each) => sum + field(each), 0);
+/** The bytes that the running uploads have sent. */
+const countBytesUnderWay = () => attempts.values().filter(({ signal }) => !signal.aborted).reduce((sum, { sent }) => sum + sent, 0);
 
 /**
- * Uploads pairs of a key and a `File` to a bucket with `id` and `name`. Each success causes the
- * event `stored`.
+ * Uploads to a bucket with `id` and `name`. `files` yields pairs of a path below `prefix` and a
+ * `File`. Each success causes the event `stored`. Resolves once all are in the queue, with false if
+ * the user has cancelled them before.
  */
-export function upload(bucket, files) {
-  const added = files.map(([key, file]) => new Upload(bucket, key, file));
-  latest = new Set(added);
-  uploads = uploads.filter(({ state }) => state !== "done").concat(added);
-  began = { at: Date.now(), sent: total(({ sent }) => sent) };
+export async function upload(bucket, prefix, files) {
+  const batch = {};
+  latestBatch = batch;
+  uploads.latestConflicts.clear();
+  uploads.done.clear();
+  began = { at: Date.now(), sent: uploads.doneBytes + countBytesUnderWay() };
   // The panel stays for these, also if one of them needs an answer.
   clearTimeout(closing);
-  added.forEach((each) => each.start());
+  growingBatches.add(batch);
+  let added = 0;
+  try {
+    for await (const [path, file] of files) {
+      if (!growingBatches.has(batch)) return false;
+      new Upload(bucket, prefix + path, file, batch).enqueue();
+      added += 1;
+      if (added === 1) draw();
+      if (added % ADDED_AT_ONCE === 0) await new Promise((resolve) => setTimeout(resolve));
+    }
+    return true;
+  } finally {
+    growingBatches.delete(batch);
+    draw();
+  }
 }
 
 /** Stops everything, for the end of the session. */
 export function stopUploads() {
-  uploads.filter(({ isOpen }) => isOpen).forEach((each) => each.pause());
+  growingBatches.clear();
+  for (const each of uploads.open) each.stop("paused");
   close();
 }
 
-function close() {
-  uploads = uploads.filter(({ isOpen }) => isOpen);
-  panel.remove();
+async function cancelAll() {
+  growingBatches.clear();
+  const stored = uploads.ended.done.size;
+  uploads.ended.done.clear();
+  const cancellations = [...uploads.unfinished].map((each) => each.cancel());
+  toast(`Cancelled. ${count(stored, "file was", "files were")} already uploaded.`, "warning");
+  await Promise.all(cancellations);
 }
 
-/**
- * Skips the files that wait for an answer. Paused and failed uploads keep their parts, to be
- * resumed.
- */
+/** Paused and failed uploads keep their parts, to be resumed. */
+function close() {
+  for (const each of [...uploads.unfinished, ...uploads.done]) each.state = "removed";
+  draw();
+}
+
+/** Skips the files that wait for an answer. */
 async function dismiss() {
-  const skipped = listConflicts();
+  const skipped = [...uploads.conflicts];
   close();
   await Promise.all(skipped.map((each) => each.cancel()));
 }
@@ -367,35 +466,51 @@ async function dismiss() {
 function finish() {
   clearInterval(timer);
   timer = null;
-  const ended = uploads.filter((each) => unreported.has(each));
-  unreported.clear();
-  const of = (wanted) => ended.filter(({ state }) => state === wanted).length;
-  if (of("failed")) toast(`${count(of("failed"), "file")} could not be uploaded.`, "bad");
-  else if (of("exists")) toast(`${count(of("exists"), "file already exists", "files already exist")}.`, "warning");
-  else if (of("done")) toast(`${count(of("done"), "file")} uploaded.`);
-  if (uploads.every(({ state }) => state === "done")) closing = setTimeout(close, 4000);
+  const { done, exists, failed } = uploads.ended;
+  if (failed.size > 0) toast(`${count(failed.size, "file")} could not be uploaded.`, "bad");
+  else if (exists.size > 0) toast(`${count(exists.size, "file already exists", "files already exist")}.`, "warning");
+  else if (done.size > 0) toast(`${count(done.size, "file")} uploaded.`);
+  for (const set of [done, exists, failed]) set.clear();
+  if (uploads.unfinished.size === 0) closing = setTimeout(close, 4000);
+}
+
+function describeProgress() {
+  const underWay = countBytesUnderWay();
+  const speed = ((uploads.doneBytes + underWay - began.sent) / Math.max(1, Date.now() - began.at)) * 1000;
+  const rate = speed > 0 ? `, ${bytes(speed)}/s, ${duration((uploads.openBytes - underWay) / speed)} left` : "";
+  return `${count(uploads.open.size, "file")} uploading${rate}`;
+}
+
+function drawRows() {
+  const shown = [uploads.unfinished, uploads.done].values().flatMap((set) => set).take(SHOWN).toArray();
+  shown.forEach((each) => each.draw());
+  if (shown.some(({ row }, at) => rows.children[at] !== row) || rows.children.length !== shown.length) rows.replaceChildren(...shown.map(({ row }) => row));
+  const unlisted = uploads.unfinished.size + uploads.done.size - shown.length;
+  more.textContent = unlisted > 0 ? `and ${number(unlisted)} more` : "";
 }
 
 function draw() {
-  const open = uploads.filter(({ isOpen }) => isOpen).length;
-  if (!panel.isConnected) document.body.append(panel);
-  if (open > 0) timer ??= setInterval(draw, 500);
+  const isBusy = uploads.open.size > 0 || growingBatches.size > 0;
+  const focused = uploadPanel.contains(document.activeElement) ? document.activeElement : null;
+  if (isBusy) timer ??= setInterval(draw, 500);
   else if (timer) finish();
-  if (uploads.length === 0) return panel.remove();
-  const speed = ((total(({ sent }) => sent) - began.sent) / Math.max(1, Date.now() - began.at)) * 1000;
-  const left = total(({ file, sent }) => file.size - sent) / speed;
-  title.textContent = open === 0 ? "Uploads" : `${count(open, "file")} uploading${speed > 0 ? `, ${bytes(speed)}/s, ${duration(left)} left` : ""}`;
-  closeButton.hidden = open > 0;
-  const [conflicts, latestConflicts] = [listConflicts().length, listLatestConflicts().length];
-  const label = latestConflicts < conflicts ? "Replace all of the last upload" : "Replace all";
+  if (uploads.unfinished.size + uploads.done.size === 0) {
+    uploadPanel.remove();
+    if (focused) document.querySelector("main").focus({ preventScroll: true });
+    return;
+  }
+  if (!uploadPanel.isConnected) document.body.append(uploadPanel);
+  title.textContent = isBusy ? describeProgress() : "Uploads";
+  closeButton.hidden = isBusy;
+  cancelAllButton.hidden = !isBusy || uploads.unfinished.size < 2;
+  const label = uploads.latestConflicts.size < uploads.conflicts.size ? "Replace all of the last upload" : "Replace all";
   if (replaceAll.textContent !== label) replaceAll.textContent = label;
-  replaceAll.hidden = conflicts < 2 || latestConflicts === 0;
-  const shown = uploads.toSorted((a, b) => (a.state === "done") - (b.state === "done")).slice(0, SHOWN);
-  shown.forEach((each) => each.draw());
-  if (shown.some(({ row }, at) => rows.children[at] !== row) || rows.children.length !== shown.length) rows.replaceChildren(...shown.map(({ row }) => row));
-  more.textContent = uploads.length > SHOWN ? `and ${uploads.length - SHOWN} more` : "";
+  replaceAll.hidden = uploads.conflicts.size < 2 || uploads.latestConflicts.size === 0;
+  drawRows();
+  // Its button may have moved, or be gone.
+  if (focused) (focused.isConnected && !focused.hidden ? focused : uploadPanel).focus({ preventScroll: true });
 }
 
 addEventListener("beforeunload", (event) => {
-  if (uploads.some(({ isOpen }) => isOpen)) event.preventDefault();
+  if (uploads.open.size > 0) event.preventDefault();
 });

@@ -190,6 +190,18 @@ fn the_console_undoes_deletions_and_overwrites_without_a_terminal() {
 
 #[test]
 #[ignore = "needs Node and Chromium"]
+fn the_console_shows_what_a_cancelled_or_outdated_action_has_done() {
+    ClientScript::Browser("console_actions.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
+#[test]
+#[ignore = "needs Node and Chromium"]
+fn the_console_says_saved_only_of_settings_that_are_in_force() {
+    ClientScript::Browser("console_settings.mjs").run(&Daemon::start(programs::mewsd()));
+}
+
+#[test]
+#[ignore = "needs Node and Chromium"]
 fn the_console_says_which_nodes_are_silent_or_gone() {
     run_with_own_daemons(ClientScript::Browser("console_outages.mjs"), &programs::mewsd());
 }
