@@ -112,7 +112,7 @@ fn purge_is_refused_while_a_node_may_have_the_block_and_names_its_objects() {
     cluster.set_down(&[]);
     cluster.hosts[2].damage_block(block);
     let preview = call(&mut cluster, Call::PreviewPurgeBlocks);
-    assert_eq!(preview, Ok(json!({ "names": ["\"bucket/k\""], "more": false })));
+    assert_eq!(preview, Ok(json!({ "names": ["\"bucket/k\""], "more": false, "locked": [] })));
     let purged = call(&mut cluster, Call::PurgeBlocks).expect("it is lost");
     assert_eq!([&purged["objectsDeleted"], &purged["blockRefsPurged"]], [1, 1]);
 }
