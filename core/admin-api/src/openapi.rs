@@ -174,7 +174,7 @@ fn describe_parameter(call: Call, name: &str) -> Value {
         _ => json!({ "type": kind }),
     };
     let required = match name {
-        "id" => call.method() == Method::Post,
+        "id" => call.method() == Method::Post || call == Call::GetBackupFolder,
         other => matches!(other, "bucketId" | "key" | "versionId" | "name"),
     };
     json!({

@@ -1,7 +1,7 @@
 //! The number of the last run in each backup's folder, by which a backup notices that the store was
 //! rolled back.
 //!
-//! No call lists the IDs, because whoever knows one can raise its number, and so hide a rollback.
+//! No call lists the IDs, because a token that knows one can raise its number to hide a rollback.
 
 use mews_admin_api::api;
 use mews_cluster::{effect::PeerError, task::Cx};

@@ -181,7 +181,7 @@ fn restore_of_a_run_that_stays_for_a_question_names_the_expired_buckets() {
 
     site.expect(&["backup", "runs", &backup], 0, "partly expired");
     let restore = ["restore", &backup, "--at", "1", "--yes"];
-    site.expect(&[&restore[..], &["--bucket", BUCKET]].concat(), 1, "Choose a later one");
+    site.expect(&[&restore[..], &["--bucket", BUCKET]].concat(), 1, "--at 3 --bucket");
     site.expect(&restore, 1, &format!("bucket {BUCKET}: it has expired from run 1"));
     site.run_ok(&[&restore[..], &["--bucket", "test"]].concat());
     assert_eq!(test.get("hello"), "hello");

@@ -159,11 +159,7 @@ fn a_folder_of_photos_equals_its_backup_and_survives_the_deletion_of_everything(
     site.run_ok(&["bucket", "delete", "photos", "--force", "--yes"]);
     site.expect(&["backup", &backup], 0, "kept for at least 30 days: 6 objects");
     assert!(!Path::new(&copy).exists());
-    site.expect(
-        &["restore", &backup, "--bucket", "photos", "--yes"],
-        1,
-        "Choose an earlier one with --at",
-    );
+    site.expect(&["restore", &backup, "--bucket", "photos", "--yes"], 1, "--at 2 --bucket photos");
     let runs = site.json(&["backup", "runs", &backup]);
     site.expect(
         &["restore", &backup, "--at", runs[1]["ended"].as_str().expect("a time"), "--yes"],
