@@ -153,9 +153,20 @@ pub const ALL: [FaultCase; 106] = [
         PlantedFault::NoBlockFetch,
         &[("faults", "kill"), ("small_only", "no"), ("night", "yes")],
     ),
+    // A range must meet the damage before it is healed, so many files of few keys rot.
     in_cluster(
         PlantedFault::UnverifiedPieces,
-        &[("faults", "rot"), ("partial_reads", "yes"), ("repeat_every", "1"), ("night", "no")],
+        &[
+            ("faults", "rot"),
+            ("partial_reads", "yes"),
+            ("repeat_every", "1"),
+            ("night", "no"),
+            ("disk_faults", "block-rot"),
+            ("keys", "2"),
+            ("ops", "400"),
+            ("versions", "no"),
+            ("conditional", "no"),
+        ],
     ),
     in_script(PlantedFault::NoFencing, scripts::proofs::LATE_COMMIT),
     in_cluster(

@@ -187,12 +187,11 @@ const SEEDS_MAX: u64 = 200;
 
 /// The seeds at which the searches for rare faults begin, to save time. If one no longer shows its
 /// fault, the others follow.
-const FIRST_SEEDS: [(PlantedFault, u64); 6] = [
-    (PlantedFault::UnverifiedPieces, 108),
-    (PlantedFault::EarlyTombstoneGc, 53),
+const FIRST_SEEDS: [(PlantedFault, u64); 5] = [
+    (PlantedFault::EarlyTombstoneGc, 58),
     (PlantedFault::IgnoredPromises, 171),
-    (PlantedFault::SilentGap, 23),
-    (PlantedFault::FloodedSnapshot, 21),
+    (PlantedFault::SilentGap, 25),
+    (PlantedFault::FloodedSnapshot, 24),
     (PlantedFault::StubbornTrash, 11),
 ];
 

@@ -397,12 +397,17 @@ impl CarefulOperator<'_> {
     ) -> Result<(), String> {
         let running = self.operator.list_running();
         let is_short = before.wanted_copies.is_some_and(|wanted| (running.len() as u64) < wanted);
-        let staged = before.staged.iter().flat_map(|staged| &staged.nodes);
-        let placed = before.nodes.iter().filter(|node| node.role.is_some()).map(|node| &node.id);
-        let placed: Vec<&String> = placed.chain(staged).collect();
-        let has_place = |host: &usize| placed.contains(&&self.node_of(*host).to_string());
+        let is_for_other = |node: &NodeId| {
+            let predecessor = self.predecessors.get(node);
+            predecessor.is_some_and(|it| !choice.nodes.contains(&it.to_string()))
+        };
+        let has_role = |node: &NodeId| {
+            before.nodes.iter().any(|it| it.id == node.to_string() && it.role.is_some())
+        };
+        let mut nodes = running.iter().map(|host| self.node_of(*host));
+        let lacks_successor = nodes.all(|node| has_role(&node) || is_for_other(&node));
         // No node invites while a ban does not hold.
-        if is_short && running.iter().all(has_place) && self.stolen.is_empty() {
+        if is_short && lacks_successor && self.stolen.is_empty() {
             return Err(format!("{REACHES_THE_GOAL}: nobody is invited for {:?}", choice.nodes));
         }
         Ok(())

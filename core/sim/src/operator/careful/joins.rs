@@ -138,6 +138,8 @@ impl CarefulOperator<'_> {
         let name = format!("node-{:.8}", self.node_of(host).to_string());
         let welcome = self.fetch_welcome(host, inviter, &name, token)?;
         let predecessor = welcome.predecessor.as_ref().map(|it| it.node);
+        let guest = self.node_of(host);
+        self.predecessors.extend(predecessor.map(|replaced| (guest, replaced)));
         let has_blocks = predecessor.map(Machine::BlocksOf) == Some(self.machines[host]);
         let cluster = &mut self.operator.stress.cluster;
         if !has_blocks {

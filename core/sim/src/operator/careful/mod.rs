@@ -90,6 +90,8 @@ struct CarefulOperator<'a> {
     banned: BTreeSet<NodeId>,
     /// For each node whose machine was installed anew, the node that runs there now.
     reinstalled: BTreeMap<NodeId, NodeId>,
+    /// For each node that has joined as a replacement, the node that its invitation named.
+    predecessors: BTreeMap<NodeId, NodeId>,
     /// The host of each node that has run.
     former_hosts: BTreeMap<NodeId, usize>,
     /// The join lines that no machine has run yet.
@@ -120,6 +122,7 @@ pub(crate) fn run(stress: &mut Stress, day: BadDay) -> Result<(), String> {
         stolen: BTreeSet::new(),
         banned: BTreeSet::new(),
         reinstalled: BTreeMap::new(),
+        predecessors: BTreeMap::new(),
         former_hosts: BTreeMap::new(),
         invitations: Vec::new(),
         wish: Wish::default(),
