@@ -139,7 +139,7 @@ for (const count of COUNTS) {
     const [{ upload }, { SINGLE_MAX }] = await Promise.all([import("./upload.js"), import("./format.js")]);
     localStorage.setItem(`upload:${bucket}/video`, "begun");
     const file = { size: count * SINGLE_MAX, slice: () => ({ size: SINGLE_MAX, arrayBuffer: () => new ArrayBuffer(0) }) };
-    upload({ id: bucket, name: "files" }, [["video", file]]);
+    upload({ id: bucket, name: "files" }, "", [["video", file]]);
     await new Promise((resolve) => addEventListener("stored", resolve));
   }, [files, count]);
   deepEqual(changes, [["POST", count]]);
