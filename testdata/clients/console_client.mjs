@@ -86,7 +86,7 @@ let expectsRefusals = false;
 const PARSER_ERROR_STYLES = ["sha256-ICa0DhwZQJsOd", "sha256-ZD0chCyBaNHl"];
 const isExpected = (text, url) =>
   PARSER_ERROR_STYLES.some((hash) => text.includes(hash)) ||
-  /status of (400|412)/.test(text) || (/status of 404/.test(text) && /\?(encryption|lifecycle|object-lock)=/.test(url)) || (/status of 403/.test(text) && expectsRefusals);
+  /status of (400|412)/.test(text) || (/status of 404/.test(text) && /\?(encryption|lifecycle|object-lock|publicAccessBlock)=/.test(url)) || (/status of 403/.test(text) && expectsRefusals);
 page.on("console", (message) => message.type() === "error" && !isExpected(message.text(), message.location().url) && problems.push(`${message.text()} ${message.location().url}`));
 page.on("pageerror", (error) => problems.push(String(error.stack)));
 page.on("dialog", (dialog) => {
